@@ -29,15 +29,15 @@ pub struct LoginPolicy {
 /// One core's ACL state: the users, the login throttle and the log of denials.
 #[derive(Debug)]
 pub struct Acl {
-    policy: LoginPolicy,
+    login_policy: LoginPolicy,
     users: Users,
-    freshness: Freshness,
+    users_freshness: Freshness,
     throttle: Throttle,
     /// The log of denied logins and commands (`ACL LOG`).
     pub log: Log,
 }
 
-/// A connection's authenticated user. Pass it to [`Acl::refresh`] whenever the ACL state changes.
+/// A connection's authenticated user. Pass it to [`Acl::refresh_login`] whenever the ACL state changes.
 #[derive(Clone, Debug)]
 pub struct Login {
     user: Rc<User>,
@@ -80,25 +80,31 @@ impl Default for LoginPolicy {
 
 impl Acl {
     /// Creates the ACL state of a core that has no stored table of users yet.
-    pub fn new(policy: LoginPolicy, freshness: Freshness) -> Self {
-        let users = Users::initial(policy.first_password);
-        Self { policy, users, freshness, throttle: Throttle::default(), log: Log::default() }
+    pub fn new(login_policy: LoginPolicy, users_freshness: Freshness) -> Self {
+        let users = Users::initial(login_policy.first_password);
+        Self {
+            login_policy,
+            users,
+            users_freshness,
+            throttle: Throttle::default(),
+            log: Log::default(),
+        }
     }
 
     /// Replaces the node's authentication settings after a reload.
     pub fn set_login_policy(&mut self, policy: LoginPolicy) {
-        self.policy = policy;
+        self.login_policy = policy;
         self.users = self.users.clone().with_first_password(policy.first_password);
     }
 
     /// Installs the reactor's table of users, if it is newer. If the table cannot be decoded, all logins are rejected.
     pub fn update(&mut self, table: &UserTable, freshness: Freshness) {
-        self.freshness = freshness;
+        self.users_freshness = freshness;
         if table.version <= self.users.version {
             return;
         }
         if let Some(users) = Users::decode(table.version, &table.bytes) {
-            let mut users = users.with_first_password(self.policy.first_password);
+            let mut users = users.with_first_password(self.login_policy.first_password);
             users.share_unchanged(&self.users);
             self.users = users;
         } else {
@@ -106,13 +112,13 @@ impl Acl {
                 table.version,
                 "the users cannot be read: install the program that the other nodes run"
             );
-            self.freshness = Freshness::Outdated;
+            self.users_freshness = Freshness::Outdated;
         }
     }
 
     /// Returns the node's local authentication settings.
     pub const fn login_policy(&self) -> &LoginPolicy {
-        &self.policy
+        &self.login_policy
     }
 
     /// Returns the newest table of users that this core has.
@@ -122,7 +128,7 @@ impl Acl {
 
     /// Returns whether this core's table of users is known to be current.
     pub const fn users_freshness(&self) -> Freshness {
-        self.freshness
+        self.users_freshness
     }
 
     /// Whether a connection needs no password.
@@ -132,7 +138,7 @@ impl Acl {
 
     /// Whether the node is configured with an initial password that the default user does not require or accept.
     pub fn ignores_first_password(&self) -> bool {
-        let given = self.policy.first_password;
+        let given = self.login_policy.first_password;
         given.is_some()
             && (self.needs_no_password() || !self.users.default_user().accepts_password(given))
     }
@@ -144,7 +150,7 @@ impl Acl {
 
     /// Whether protected mode keeps this address out.
     pub fn blocks_ip(&self, address: IpAddr) -> bool {
-        self.policy.protected_mode
+        self.login_policy.protected_mode
             && self.needs_no_password()
             && !address.to_canonical().is_loopback()
     }
@@ -165,7 +171,7 @@ impl Acl {
         now: Time,
     ) -> Result<Login, LoginError> {
         let source = BucketKey::new(from, name);
-        if self.freshness == Freshness::Outdated {
+        if self.users_freshness == Freshness::Outdated {
             return Err(LoginError::Outdated);
         }
         // Nodes are not throttled: their random key cannot be guessed, and an attacker on a node's host must not block
@@ -175,8 +181,8 @@ impl Acl {
             return Err(LoginError::Throttled);
         }
         self.verify_password(name, Some(Digest::new(password))).ok_or_else(|| {
-            self.throttle.record_failure(source, now, self.policy.wrong_passwords_per_second);
-            if self.freshness == Freshness::Current {
+            self.throttle.record_failure(source, now, self.login_policy.wrong_passwords_per_second);
+            if self.users_freshness == Freshness::Current {
                 LoginError::Invalid
             } else {
                 LoginError::Outdated
@@ -197,14 +203,14 @@ impl Acl {
         match credentials {
             _ if self.blocks_ip(from) => Err(LoginError::ProtectedMode),
             Some(credentials) => self.log_in(credentials, from, now),
-            None if self.freshness == Freshness::Outdated => Err(LoginError::Outdated),
+            None if self.users_freshness == Freshness::Outdated => Err(LoginError::Outdated),
             None => self.anonymous_login().ok_or(LoginError::NoCredentials),
         }
     }
 
     /// Returns the login with its user's current permissions, or `None` if its connection must be closed. As in Redis,
     /// a login survives a password change, but not the deletion of its user.
-    pub fn refresh(&self, login: &Login) -> Option<Login> {
+    pub fn refresh_login(&self, login: &Login) -> Option<Login> {
         let User { name, created_version, .. } = &*login.user;
         if login.is_provisional || name == NODE_USER {
             return self.verify_password(name, login.password);
@@ -225,7 +231,7 @@ impl Acl {
             }
             _ => self.users.get(name)?.clone(),
         };
-        let is_provisional = self.freshness != Freshness::Current;
+        let is_provisional = self.users_freshness != Freshness::Current;
         user.accepts_password(password).then(|| Login {
             is_unrestricted: user.is_unrestricted(),
             user,

@@ -51,9 +51,9 @@ pub struct LogEntry {
     /// The entry's sequence number on this core, from 0.
     pub id: u64,
     /// The time of the first denial.
-    pub created: Time,
+    pub created_at: Time,
     /// The time of the latest denial.
-    pub updated: Time,
+    pub updated_at: Time,
 }
 
 /// One core's `ACL LOG`.
@@ -99,13 +99,20 @@ impl Log {
         client.truncate(client.floor_char_boundary(CLIENT_INFO_BYTES_MAX));
         client.shrink_to_fit();
         let is_same =
-            |old: &LogEntry| old.event == event && now.since(old.updated) <= GROUPING_WINDOW;
+            |old: &LogEntry| old.event == event && now.since(old.updated_at) <= GROUPING_WINDOW;
         let found = self.entries.iter().take(SEARCH_DEPTH).position(is_same);
         let entry = if let Some(old) = found.and_then(|at| self.entries.remove(at)) {
-            LogEntry { client, count: old.count + 1, updated: now, ..old }
+            LogEntry { client, count: old.count + 1, updated_at: now, ..old }
         } else {
             self.next_id += 1;
-            LogEntry { event, client, count: 1, id: self.next_id - 1, created: now, updated: now }
+            LogEntry {
+                event,
+                client,
+                count: 1,
+                id: self.next_id - 1,
+                created_at: now,
+                updated_at: now,
+            }
         };
         self.entries.push_front(entry);
         self.entries.truncate(self.entries_max.unwrap_or(Self::ENTRIES_MAX));

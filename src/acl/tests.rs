@@ -76,10 +76,10 @@ fn a_login_outlives_its_password_but_not_its_user() {
     let mut acl = acl_with(&["u on >old ~* +@all"]);
     let login = acl.log_in((b"u", b"old"), ip(1), NOW).unwrap();
     apply_edit(&mut acl, &setuser("u <old >new -get"));
-    assert!(login.is_unrestricted() && !acl.refresh(&login).unwrap().is_unrestricted());
+    assert!(login.is_unrestricted() && !acl.refresh_login(&login).unwrap().is_unrestricted());
     apply_edit(&mut acl, &Edit::Delete(vec![b"u".to_vec()]));
     apply_edit(&mut acl, &setuser("u on >old"));
-    assert!(acl.refresh(&login).is_none());
+    assert!(acl.refresh_login(&login).is_none());
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
     acl.update(&UserTable::default(), Unconfirmed);
     let later = acl.anonymous_login().unwrap();
     apply_edit(&mut acl, &setuser("default >secret"));
-    assert!(acl.refresh(&earlier).is_some() && acl.refresh(&later).is_none());
+    assert!(acl.refresh_login(&earlier).is_some() && acl.refresh_login(&later).is_none());
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn the_node_key_of_an_open_cluster_ends_with_the_first_edit() {
     let (open, mut acl) = (acl_with(&[]), acl_with(&[]));
     let login = acl.log_in(open.node_credentials(), ip(1), NOW).unwrap();
     apply_edit(&mut acl, &setuser("default >secret"));
-    assert!(acl.refresh(&login).is_none());
+    assert!(acl.refresh_login(&login).is_none());
     assert_eq!(acl.log_in(open.node_credentials(), ip(1), NOW).err(), Some(LoginError::Invalid));
 }
 
@@ -234,5 +234,8 @@ fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
     let mut acl = acl_with(&["u on >pw", "v on >pw"]);
     let logins = [b"u", b"v"].map(|name| acl.log_in((name, b"pw"), ip(1), NOW).unwrap());
     apply_edit(&mut acl, &setuser("v ~k"));
-    assert_eq!(logins.map(|it| acl.refresh(&it).unwrap().is_unchanged_since(&it)), [true, false]);
+    assert_eq!(
+        logins.map(|it| acl.refresh_login(&it).unwrap().is_unchanged_since(&it)),
+        [true, false]
+    );
 }

@@ -7,7 +7,7 @@ use flume::{Receiver, Sender};
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{NodeId, Time};
 use sunstar_placement::{
-    BackupAccess, BackupRunner, BackupWork, Catalogue, CatalogueChange, Failure, Tasks,
+    BackupAccess, BackupFailure, BackupRunner, BackupWork, Catalogue, CatalogueChange, Tasks,
 };
 use sunstar_reactor::{AdminOutcome, GroupError, PlacementOperation, PlacementView};
 
@@ -27,9 +27,9 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(125, 1_000);
 /// The handle of the backup thread, which exits when this is dropped.
 pub struct BackupThread {
     tasks: Sender<Tasks>,
-    results: Receiver<Result<(), Failure>>,
+    results: Receiver<Result<(), BackupFailure>>,
     is_busy: bool,
-    failure: Option<(Failure, Time)>,
+    failure: Option<(BackupFailure, Time)>,
     /// Identifies the last backup cleanup request passed to the thread, for the report to the shard master.
     last_cleanup: Option<u64>,
 }
@@ -89,7 +89,7 @@ impl BackupThread {
 }
 
 impl BackupWorker {
-    fn run_tasks(&mut self, chores: &Tasks) -> Result<(), Failure> {
+    fn run_tasks(&mut self, chores: &Tasks) -> Result<(), BackupFailure> {
         BackupRunner::new(self.node, self).run(chores)?;
         if chores.back_up.is_some() || chores.delete.is_empty() {
             return Ok(());

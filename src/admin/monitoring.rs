@@ -31,7 +31,7 @@ pub(super) fn status_page() -> HttpResponse {
     answer
 }
 
-pub(super) async fn overview(call: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_overview(call: &Context<'_>) -> HttpResponse {
     json(StatusCode::OK, get_health(call.inbox).await.map(|survey| survey.overview()).as_ref())
 }
 

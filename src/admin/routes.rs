@@ -14,32 +14,37 @@ use RouteAccess::{DependsOnBody, Public, Requires};
 
 /// Every route of the administration port. HEAD is served wherever GET is.
 pub static ROUTES: &[Route] = &[
-    get("/", Requires(ReadStatus), |_| Box::pin(async { monitoring::status_page() })),
-    get("/overview", Requires(ReadStatus), |call| Box::pin(monitoring::overview(call)))
+    get_route("/", Requires(ReadStatus), |_| Box::pin(async { monitoring::status_page() })),
+    get_route("/overview", Requires(ReadStatus), |call| {
+        Box::pin(monitoring::handle_overview(call))
+    })
+    .example(None),
+    get_route("/usage", Requires(ReadKeyNames), |call| Box::pin(monitoring::handle_usage(call)))
         .example(None),
-    get("/usage", Requires(ReadKeyNames), |call| Box::pin(monitoring::handle_usage(call)))
-        .example(None),
-    get("/metrics", Requires(ReadStatus), |call| Box::pin(monitoring::handle_metrics(call))),
-    get("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
-    get("/readyz", Public, |call| Box::pin(monitoring::handle_readiness(call))),
-    get("/health", Requires(ReadStatus), |call| Box::pin(monitoring::handle_health(call))),
-    get("/status", Requires(ReadStatus), |call| Box::pin(monitoring::handle_status(call))),
-    get("/placement", Requires(ReadStatus), |call| Box::pin(cluster::handle_placement(call))),
+    get_route("/metrics", Requires(ReadStatus), |call| Box::pin(monitoring::handle_metrics(call))),
+    get_route("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
+    get_route("/readyz", Public, |call| Box::pin(monitoring::handle_readiness(call))),
+    get_route("/health", Requires(ReadStatus), |call| Box::pin(monitoring::handle_health(call))),
+    get_route("/status", Requires(ReadStatus), |call| Box::pin(monitoring::handle_status(call))),
+    get_route("/placement", Requires(ReadStatus), |call| Box::pin(cluster::handle_placement(call))),
     post_route("/placement", DependsOnBody(cluster::placement_permission), |call| {
         Box::pin(cluster::handle_placement(call))
     }),
-    get("/map", Requires(ReadStatus), |call| Box::pin(cluster::handle_map(call))),
-    get("/group/<id>", Requires(ReadStatus), |call| Box::pin(cluster::handle_group(call)))
+    get_route("/map", Requires(ReadStatus), |call| Box::pin(cluster::handle_map(call))),
+    get_route("/group/<id>", Requires(ReadStatus), |call| Box::pin(cluster::handle_group(call)))
         .example(Some("/group/1")),
     post_route("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
         Box::pin(cluster::handle_group(call))
     }),
-    get("/member/<node>", Requires(ReadStatus), |call| Box::pin(replacement::handle_member(call)))
-        .example(Some("/member/n2")),
+    get_route("/member/<node>", Requires(ReadStatus), |call| {
+        Box::pin(replacement::handle_member(call))
+    })
+    .example(Some("/member/n2")),
     post_route("/member/<node>", Requires(ChangeCluster), |call| {
         Box::pin(replacement::handle_member(call))
     }),
-    get("/users", Requires(ListUsers), |call| Box::pin(access::handle_users(call))).example(None),
+    get_route("/users", Requires(ListUsers), |call| Box::pin(access::handle_users(call)))
+        .example(None),
     post_route("/users", Requires(EditUsers), |call| Box::pin(access::edit_users(call))),
     post_route("/reload", Requires(ManageNode), |call| Box::pin(access::handle_reload(call))),
 ];
@@ -66,7 +71,7 @@ enum RouteAccess {
 
 type Handler = for<'a> fn(&'a Context<'a>) -> Pin<Box<dyn Future<Output = HttpResponse> + 'a>>;
 
-const fn get(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
+const fn get_route(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
     Route { method: "GET", path, permission, handler, example_path: Some(path) }
 }
 

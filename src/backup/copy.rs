@@ -56,7 +56,7 @@ impl Backup {
     pub fn add_point(&mut self, host: &mut dyn BackupIo) -> Result<RestorePoint, BackupError> {
         let moment = self.cut_finder.find_cut(host)?;
         self.check_no_rollback(&moment)?;
-        let copied = self.copy(host, &moment);
+        let copied = self.copy_slots(host, &moment);
         // Sync even after a transient failure, so that the copied data survives if the caller gives up.
         if !matches!(copied, Err(BackupError::Fatal(_))) {
             host.sync()?;
@@ -103,7 +103,11 @@ impl Backup {
         Ok(())
     }
 
-    fn copy(&mut self, host: &mut dyn BackupIo, moment: &ConsistentCut) -> Result<(), BackupError> {
+    fn copy_slots(
+        &mut self,
+        host: &mut dyn BackupIo,
+        moment: &ConsistentCut,
+    ) -> Result<(), BackupError> {
         let mut tasks = self.plan_tasks(moment);
         let mut slots_left: usize = tasks.values().map(|task| task.slots.len()).sum();
         let (mut rotation, mut renewed) = (SourceQueue::default(), moment.time);

@@ -47,7 +47,7 @@ pub(crate) struct CutFinder {
     backup_id: u64,
     /// The node that each group is copied from, and the time since which that node has been failing.
     sources: VecMap<GroupId, (NodeId, Option<WallTime>)>,
-    pause_limit: Micros,
+    write_pause_limit: Micros,
     renews_write_pause: bool,
 }
 
@@ -56,7 +56,7 @@ impl CutFinder {
         Self {
             backup_id,
             sources: VecMap::new(),
-            pause_limit: WRITE_PAUSE_MIN,
+            write_pause_limit: WRITE_PAUSE_MIN,
             renews_write_pause: false,
         }
     }
@@ -176,7 +176,7 @@ impl CutFinder {
         renewed_until: Option<WallTime>,
     ) -> Result<(WallTime, VecMap<Replica, PinInfo>), BackupError> {
         let (mut asked, begun) = (paused, host.now());
-        let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.pause_limit };
+        let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.write_pause_limit };
         for _ in 0..PIN_ATTEMPTS_MAX {
             let mut images = self.pin_snapshots(host, asked, pause)?;
             images.retain(|replica, _| sources.binary_search(replica).is_ok());
@@ -187,8 +187,9 @@ impl CutFinder {
                 is_confirmed &= read?.index == images[source].index;
             }
             if is_confirmed {
-                self.pause_limit =
-                    Micros(self.pause_limit.0 - self.pause_limit.0 / 16).max(WRITE_PAUSE_MIN);
+                self.write_pause_limit =
+                    Micros(self.write_pause_limit.0 - self.write_pause_limit.0 / 16)
+                        .max(WRITE_PAUSE_MIN);
                 return Ok((time, images));
             }
             if let Some(until) = renewed_until {
@@ -201,8 +202,8 @@ impl CutFinder {
             }
             if images.values().any(|image| !image.is_paused) {
                 let is_outlasted = host.now().0.saturating_sub(begun.0) >= PAUSE_MAX.0;
-                self.renews_write_pause = is_outlasted && self.pause_limit > WRITE_PAUSE_MIN;
-                self.pause_limit = Micros(2 * self.pause_limit.0).min(PAUSE_MAX);
+                self.renews_write_pause = is_outlasted && self.write_pause_limit > WRITE_PAUSE_MIN;
+                self.write_pause_limit = Micros(2 * self.write_pause_limit.0).min(PAUSE_MAX);
                 break;
             }
             (asked, pause) = (sources, Micros(0));

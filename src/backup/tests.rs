@@ -11,7 +11,7 @@ use crate::chain::BackupWriter;
 use crate::cut::locate_slots;
 use crate::{BackupFile, BackupIds, Damage, Replica, Verifier};
 
-fn slot() -> Slot {
+fn test_slot() -> Slot {
     Slot::of_key(b"a")
 }
 
@@ -24,7 +24,7 @@ fn execute_encoded(machine: &mut Machine, time_ms: u64, call: &[u8]) -> String {
     let (index, sequence) = (machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(time_ms * 1_000));
     let session = machine.open_session(0).unwrap();
-    let command = Command { sequence, operation: Operation::Call { slot: slot(), call } };
+    let command = Command { sequence, operation: Operation::Call { slot: test_slot(), call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
     let answer = batch.apply(Position { index, position: 0 }, Some(command));
     String::from_utf8_lossy(&answer.reply.unwrap()).trim_end().to_owned()
@@ -49,8 +49,10 @@ fn full_and_incremental_chunks(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
     let first = machine.backup_view();
     run_command(&mut machine, 2, "DEL a");
     run_command(&mut machine, 3, "SET {a}c 3 PX 500");
-    let rounds =
-        [first.slot_chunks(slot(), None), machine.backup_view().slot_chunks(slot(), Some(&first))];
+    let rounds = [
+        first.slot_chunks(test_slot(), None),
+        machine.backup_view().slot_chunks(test_slot(), Some(&first)),
+    ];
     rounds.map(|round| split_into_chunks(round, piece_bytes))
 }
 
@@ -69,13 +71,13 @@ fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
 fn the_format_is_the_documented_one() {
     let parts = backup_files(0xb1);
     expect_test::expect_file!["../../schema/backup.hex"].assert_eq(&hex_dump::of(&parts[0]));
-    let (mut chain, mut content) = (Verifier::default(), SlotContent::new(slot()));
+    let (mut chain, mut content) = (Verifier::default(), SlotContent::new(test_slot()));
     for (bytes, time) in parts.iter().zip([7, 8]) {
         let part = chain.read(bytes).unwrap();
         content.apply(part.chunks[0].1).unwrap();
         let cut = part.restore_point.unwrap();
         assert_eq!(
-            (cut.time.0, cut.content_hash, cut.expiry_offsets.get(slot())),
+            (cut.time.0, cut.content_hash, cut.expiry_offsets.get(test_slot())),
             (time, content.content_hash(), -2)
         );
     }
@@ -109,7 +111,7 @@ fn rereading_a_changed_backup_file_fails() {
 fn inconsistent_chunks_are_not_written() {
     let mut writer = BackupWriter::new(Verifier::default());
     let ([whole, changes], unfit) =
-        (full_and_incremental_chunks(1), Err(Damage::InconsistentSlot(slot())));
+        (full_and_incremental_chunks(1), Err(Damage::InconsistentSlot(test_slot())));
     assert_eq!(writer.push_chunk(&changes[0]), unfit, "changes to content that is not there");
     let mut altered = full_and_incremental_chunks(1_000)[0].remove(0);
     *altered.last_mut().unwrap() ^= 1;
@@ -128,16 +130,16 @@ fn inconsistent_chunks_are_not_written() {
 
 #[test]
 fn a_frozen_slot_is_used_only_if_no_newer_copy_can_exist() {
-    let one: SlotOffsets = [(slot(), 0)].into_iter().collect();
+    let one: SlotOffsets = [(test_slot(), 0)].into_iter().collect();
     let served_slots =
-        Slot::all().filter(|&other| other != slot()).map(|other| (other, 0)).collect();
+        Slot::all().filter(|&other| other != test_slot()).map(|other| (other, 0)).collect();
     let rest = PinInfo { served_slots, ..PinInfo::default() };
     let owner = PinInfo { served_slots: one.clone(), ..PinInfo::default() };
     let froze = PinInfo { frozen_slots: one, ..PinInfo::default() };
     let holder = |images: &[&PinInfo], has_all_groups| {
         let replicas = (1..).map(|group| Replica { group: GroupId(group), node: NodeId(1) });
         let images: VecMap<_, _> = replicas.zip(images.iter().copied().cloned()).collect();
-        locate_slots(&images, has_all_groups).ok().map(|all| all[slot().position()].0.group.0)
+        locate_slots(&images, has_all_groups).ok().map(|all| all[test_slot().position()].0.group.0)
     };
     assert_eq!(holder(&[&rest, &owner, &froze], true), Some(2));
     assert_eq!(holder(&[&rest, &froze, &owner], false), Some(3));
@@ -153,8 +155,9 @@ fn a_restored_slot_keeps_expiry_times_and_once_results() {
     run_command(&mut source, 1_000, "WATCH {a}absent");
     let once = "ONCE a 1000-1-1 1 INCR a";
     assert_eq!(run_command(&mut source, 1_000, once), ":1");
-    let raw = split_into_chunks(source.backup_view().slot_chunks(slot(), None), 1_000).remove(0);
-    let mut content = SlotContent::new(slot());
+    let raw =
+        split_into_chunks(source.backup_view().slot_chunks(test_slot(), None), 1_000).remove(0);
+    let mut content = SlotContent::new(test_slot());
     content.apply(&raw).unwrap();
     let pieces = split_into_chunks(content.export_for_restore(5, None).all_chunks(Index::ZERO), 1);
 

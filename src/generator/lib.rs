@@ -110,9 +110,9 @@ fn random_args(
         .fold(command.synopsis.to_owned(), |text, it| text.replace(it, &format!(" {it} ")));
     let synopsis: Vec<_> = spaced.split_whitespace().filter(|it| !it.ends_with(':')).collect();
     let (mut names, mut drawn) = (Vec::new(), BTreeMap::new());
-    expand(&synopsis, repeats, random, &mut names);
+    expand_synopsis(&synopsis, repeats, random, &mut names);
     let mut words: Vec<_> = command.name.split('|').map(str::to_ascii_uppercase).collect();
-    let mut draw = |name| values::pick(command, name, &names, random);
+    let mut draw = |name| values::pick_value(command, name, &names, random);
     words.extend(names.iter().map(|&name| match name {
         "num-vertices" => (2 + repeats.count).to_string(),
         _ if is_token(name) => name.to_owned(),
@@ -127,7 +127,7 @@ fn random_args(
 
 /// Picks a random expansion of a synopsis or of a bracketed part. All repeatable parts get the same count, so that keys
 /// agree with their count, weights and IDs.
-fn expand<'a>(
+fn expand_synopsis<'a>(
     synopsis: &[&'a str],
     repeats: Repetition,
     random: &mut Rng,
@@ -155,7 +155,7 @@ fn expand<'a>(
             }
             names.extend(token);
             match item {
-                [_, inner @ .., _] => expand(inner, repeats, random, names),
+                [_, inner @ .., _] => expand_synopsis(inner, repeats, random, names),
                 _ => names.extend(item),
             }
         }

@@ -18,7 +18,12 @@ const DUMP_PAYLOADS: &[&str] =
     &["\0\x05v1045\x0b\x002~j\x0e?&'9", "\x02\x03\x01a\x01b\x05m1002\x0b\0\x13``.\x0bt\x1ah"];
 
 /// Picks a random value for the placeholder `name`. `all`: all placeholders and keywords chosen for the command.
-pub(super) fn pick(command: &Command, name: &str, all: &[&str], random: &mut Rng) -> &'static str {
+pub(super) fn pick_value(
+    command: &Command,
+    name: &str,
+    all: &[&str],
+    random: &mut Rng,
+) -> &'static str {
     let is_by = |word, token| command.name.contains(word) || all.contains(&token);
     let (is_by_name, is_by_score) = (is_by("lex", "BYLEX"), is_by("score", "BYSCORE"));
     let choices: &[&str] = match (command.id, name) {

@@ -177,7 +177,10 @@ impl History {
                 history = Some(Self { clock, records: Vec::new() });
             }
         }
-        history.ok_or_else(|| HistoryError::MalformedLine { line: 1, cause: BAD_HEADER.to_owned() })
+        history.ok_or_else(|| HistoryError::MalformedLine {
+            line: 1,
+            cause: BAD_HEADER_ERROR.to_owned(),
+        })
     }
 
     /// Merges a concurrent history into this one, and renumbers its clients to keep them distinct.
@@ -197,7 +200,7 @@ impl History {
     }
 }
 
-const BAD_HEADER: &str = "no history of Sunstar's: its first line would be \
+const BAD_HEADER_ERROR: &str = "no history of Sunstar's: its first line would be \
                           {\"sunstar_history\":2,\"clock\":\"…\"}";
 
 /// Parses the header line, and returns its clock ID.
@@ -207,14 +210,14 @@ fn parse_header(text: &[u8]) -> Result<String, String> {
         sunstar_history: u64,
         clock: Option<String>,
     }
-    let header: Header = serde_json::from_slice(text).map_err(|_| BAD_HEADER.to_owned())?;
+    let header: Header = serde_json::from_slice(text).map_err(|_| BAD_HEADER_ERROR.to_owned())?;
     if header.sunstar_history != FORMAT_VERSION {
         let version = header.sunstar_history;
         return Err(format!(
             "a history of version {version}; this program reads version {FORMAT_VERSION}"
         ));
     }
-    header.clock.ok_or_else(|| BAD_HEADER.to_owned())
+    header.clock.ok_or_else(|| BAD_HEADER_ERROR.to_owned())
 }
 
 #[derive(Deserialize)]
@@ -439,8 +442,8 @@ mod tests {
 
     #[test]
     fn malformed_lines_are_rejected_with_line_number_and_cause() {
-        assert_rejected("", &format!("line 1: {BAD_HEADER}"));
-        assert_rejected("{\"a\":1}\n", &format!("line 1: {BAD_HEADER}"));
+        assert_rejected("", &format!("line 1: {BAD_HEADER_ERROR}"));
+        assert_rejected("{\"a\":1}\n", &format!("line 1: {BAD_HEADER_ERROR}"));
         assert_rejected(
             "{\"sunstar_history\":1,\"clock\":\"x\"}\n",
             "line 1: a history of version 1; this program reads version 2",

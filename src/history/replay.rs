@@ -29,7 +29,7 @@ use super::open::UnknownWrites;
 use super::order::LogRank;
 use super::record::{Answer, Record};
 use super::specification::Execution;
-use super::worlds::{AnswerCheck, States};
+use super::worlds::{AnswerCheck, PossibleStates};
 
 /// Checks each key's answers by replaying its commands in log order.
 pub fn check_replay(keys: &RecordsByKey<'_>) -> Finding {
@@ -52,7 +52,7 @@ fn replay_key(records: &[&Record], finding: &mut Finding) {
     let open = UnknownWrites::from_records(records);
     let growth = PrefixConstraint::from_records(records);
     let earliest_end = earliest_end_times(&answered);
-    let mut worlds = States::new(&open);
+    let mut worlds = PossibleStates::new(&open);
     let mut last: Option<&AnsweredCommand<'_>> = None;
     for (this, until) in answered.iter().zip(earliest_end) {
         let is_next = last.is_some_and(|last| last.rank.is_adjacent_to(this.rank));
@@ -60,7 +60,7 @@ fn replay_key(records: &[&Record], finding: &mut Finding) {
             AnswerCheck::Consistent => finding.checked += 1,
             AnswerCheck::Undecided => finding.undecided += 1,
             AnswerCheck::Contradicts => {
-                let text = explanation(&worlds, open.count(), this);
+                let text = explain_contradiction(&worlds, open.count(), this);
                 let last = last.map(|last| last.record);
                 finding.add_contradiction(text, last.into_iter().chain([this.record]));
                 return;
@@ -102,8 +102,14 @@ fn earliest_end_times(answered: &[AnsweredCommand<'_>]) -> Vec<Time> {
     ends
 }
 
-fn explanation(worlds: &States, open_count: usize, this: &AnsweredCommand<'_>) -> String {
-    let States::Known(worlds) = worlds else { unreachable!("what is lost contradicts nothing") };
+fn explain_contradiction(
+    worlds: &PossibleStates,
+    open_count: usize,
+    this: &AnsweredCommand<'_>,
+) -> String {
+    let PossibleStates::Known(worlds) = worlds else {
+        unreachable!("what is lost contradicts nothing")
+    };
     let held = worlds[0].value.as_deref();
     let should = Execution::compute(&this.record.operation, held);
     let mut text = format!(

@@ -19,7 +19,7 @@ pub(super) struct State {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum States {
+pub(super) enum PossibleStates {
     /// The key is in one of these states.
     Known(Vec<State>),
     /// There were too many states to track. The key may have any value until an answer reveals it.
@@ -42,7 +42,7 @@ const STATES_MAX: usize = 128;
 /// The maximum number of states explored for one answer.
 const EXPLORED_STATES_MAX: usize = 4_000;
 
-impl States {
+impl PossibleStates {
     /// Returns the initial state, in which the key is absent.
     pub(super) fn new(open: &UnknownWrites<'_>) -> Self {
         Self::Known(vec![State { value: None, counts: open.zero_counts() }])

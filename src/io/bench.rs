@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
 use sunstar_reactor::{Input, LogWrite};
-use sunstar_wal::{EntryRecord, Log, LogConfig, LogOwner, SegmentId, Write};
+use sunstar_wal::{EntryRecord, Log, LogConfig, LogOwner, SegmentId, SegmentWrite};
 
 use super::disk::Disk;
 use super::system::{Completion, Features, Interest, Notifier, Ring, WaitParams, die};
@@ -27,7 +27,7 @@ pub struct LogAppender {
     /// measurement.
     pending_segments: usize,
     /// The following scratch buffers are reused, and are empty between batches.
-    queued_writes: Vec<Write>,
+    queued_writes: Vec<SegmentWrite>,
     events: Vec<Completion>,
     wanted_segments: Vec<SegmentId>,
 }
@@ -71,7 +71,7 @@ impl LogAppender {
                     break;
                 }
             }
-            for Write { id: write, segment, offset, bytes } in self.queued_writes.drain(..) {
+            for SegmentWrite { id: write, segment, offset, bytes } in self.queued_writes.drain(..) {
                 disk.write(LogWrite { write_id: write, segment, offset, bytes });
             }
             log.segments_to_create(&mut self.wanted_segments);

@@ -65,7 +65,8 @@ pub use sunstar_store::effects::Event;
 #[doc(hidden)]
 pub use sunstar_store::indexes::{KeyLock, LockMode};
 pub use sunstar_store::slots::{
-    DataSize, Evictable, EvictionGoal, Import, RANK_MIN, SNAPSHOT_PAGES, SlotCounts, SlotState,
+    DataSize, EVICTION_RANK_MIN, Evictable, EvictionGoal, Import, SNAPSHOT_PAGES, SlotCounts,
+    SlotState,
 };
 pub use sunstar_store::transfer::{
     PieceAddress, PieceError, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,

@@ -246,7 +246,7 @@ impl<'a, C: Client> Engine<'a, C> {
         let recorder = &mut self.recorder;
         self.generator.with_command(plan, |command| {
             if let Some(recorder) = recorder {
-                recorder.begin(ticket, position as u64, &command, now);
+                recorder.record_start(ticket, position as u64, &command, now);
             }
             driven.client.submit(now, ticket, command);
         });

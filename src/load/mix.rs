@@ -32,7 +32,7 @@ pub(super) struct CommandPlan {
     pub(super) kind: CommandKind,
     /// The value's offset in `Generator::value_pool`.
     value_offset: usize,
-    element: u32,
+    element_index: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Generator {
     pub(super) fn next_plan(&mut self) -> CommandPlan {
         if let Some(key_index) = self.keys_to_shrink.pop() {
             let kind = CommandKind::ShrinkValue;
-            return CommandPlan { key_index, kind, value_offset: 0, element: 0 };
+            return CommandPlan { key_index, kind, value_offset: 0, element_index: 0 };
         }
         let kind = match self.workload {
             Workload::Append => CommandKind::Append,
@@ -81,7 +81,7 @@ impl Generator {
         };
         let value_offset = self.random.usize(0..DISTINCT_VALUES);
         let key_index = self.keys.random_index(&mut self.random);
-        CommandPlan { key_index, kind, value_offset, element: self.random_element() }
+        CommandPlan { key_index, kind, value_offset, element_index: self.random_element() }
     }
 
     pub(super) fn preload_writes(&self) -> u64 {
@@ -91,12 +91,12 @@ impl Generator {
     }
 
     pub(super) fn preload_command(&mut self, number: u64) -> CommandPlan {
-        let (key_index, element) = (number % self.keys.count(), number / self.keys.count());
+        let (key_index, element_index) = (number % self.keys.count(), number / self.keys.count());
         // With a Redis data type, use an even `value_offset`: an odd one makes the set workload send `SREM`.
         let value_offset =
             self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.typed_workload.is_some());
-        let element = element.try_into().expect("below `elements_per_key`");
-        CommandPlan { key_index, kind: CommandKind::Put, value_offset, element }
+        let element_index = element_index.try_into().expect("below `elements_per_key`");
+        CommandPlan { key_index, kind: CommandKind::Put, value_offset, element_index }
     }
 
     fn random_element(&mut self) -> u32 {
@@ -117,8 +117,12 @@ impl Generator {
                 CommandKind::Put | CommandKind::Append => Operation::Write,
                 CommandKind::ShrinkValue => Operation::TrimList,
             };
-            let operands =
-                Operands { key, value, element_index: choice.element, score: choice.value_offset };
+            let operands = Operands {
+                key,
+                value,
+                element_index: choice.element_index,
+                score: choice.value_offset,
+            };
             self.buffer.clear();
             typed.encode_command(access, self.is_native_protocol, &operands, &mut self.buffer);
             let reads = access == Operation::Read;

@@ -45,7 +45,13 @@ impl Recorder {
     }
 
     /// Records a command's start. `now` must not be later than its submission.
-    pub(super) fn begin(&mut self, ticket: u64, client: u64, command: &Command<'_>, now: Time) {
+    pub(super) fn record_start(
+        &mut self,
+        ticket: u64,
+        client: u64,
+        command: &Command<'_>,
+        now: Time,
+    ) {
         self.in_flight[ticket_index(ticket)] =
             Some(command.begun(client, now + self.clock_offset.0));
     }

@@ -12,7 +12,7 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum ChunkKind {
     Script,
     Library,
 }
@@ -22,7 +22,7 @@ type PinnedChunk = (Root, Rc<[u8]>);
 
 /// A cache of compiled chunks. A hit or miss affects neither results nor metering.
 pub(crate) struct ChunkCache {
-    /// The compiled chunks by source text, with one map per `Kind`.
+    /// The compiled chunks by source text, with one map per `ChunkKind`.
     by_text: [Map<Box<[u8]>, Root>; 2],
     text_bytes: usize,
     /// Compiled chunks by the address of a shared source, so that a call need not read it. Holding the source keeps the
@@ -45,7 +45,7 @@ impl ChunkCache {
         }
     }
 
-    pub(crate) fn find(&mut self, source: Source, kind: Kind) -> Option<Root> {
+    pub(crate) fn find(&mut self, source: Source, kind: ChunkKind) -> Option<Root> {
         let Source::Shared(text) = source else {
             return self.by_text[kind as usize].get(source.bytes()).copied();
         };
@@ -67,7 +67,7 @@ impl ChunkCache {
         &mut self,
         heap: Heap<'v>,
         source: &[u8],
-        kind: Kind,
+        kind: ChunkKind,
         chunk: Value<'v>,
     ) -> Root {
         if self.text_bytes > CACHE_BYTES_MAX {

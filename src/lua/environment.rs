@@ -85,7 +85,7 @@ impl<'v> GlobalsBuilder<'v> {
                 _ => self.heap.new_table(0, 0),
             };
             if let Some(group) = group {
-                libraries::install(self.heap, table, group, 0);
+                libraries::install_library(self.heap, table, group, 0);
             }
             table.freeze();
             (name, Value::Table(table))
@@ -117,7 +117,7 @@ impl<'v> GlobalsBuilder<'v> {
         self.set(redis, "REDIS_VERSION", self.heap.string_value("7.4.0"));
         self.set(redis, "REDIS_VERSION_NUM", Value::Number(0x07_04_00.into()));
         for &group in groups {
-            libraries::install(self.heap, redis, group, 0);
+            libraries::install_library(self.heap, redis, group, 0);
         }
         redis
     }

@@ -1,7 +1,7 @@
 //! One Lua state: compiles and caches chunks, runs them within the limits, and frees their garbage.
 
 use crate::binding::{Budget, ExitStatus, Heap, Outcome, Root, State, Value, meter};
-use crate::chunks::{ChunkCache, Kind};
+use crate::chunks::{ChunkCache, ChunkKind};
 use crate::environment::Environment;
 use crate::libraries::{CallBuffers, LibraryState};
 use crate::native::{CostModel, Error, Meter, Result, until_nul};
@@ -13,7 +13,7 @@ pub(crate) struct Limits {
     /// The instruction limit of a library's top level in `FUNCTION LOAD`. An [`Invocation`] has its own limit.
     pub(crate) load_work: usize,
     pub(crate) compile_work: usize,
-    pub(crate) memory: usize,
+    pub(crate) memory_max: usize,
     /// Whether garbage is collected. If so, `memory` limits live data, and twice as much is allowed between collections.
     pub(crate) collects_garbage: bool,
     /// Whether `os.clock` exists. An extra global changes the iteration order, so older versions need a separate state.
@@ -26,7 +26,7 @@ const MEMORY_MAX: usize = 64 << 20;
 pub(crate) const LIMITS: Limits = Limits {
     load_work: 50_000_000,
     compile_work: 25_000_000,
-    memory: MEMORY_MAX,
+    memory_max: MEMORY_MAX,
     collects_garbage: false,
     has_os_clock: false,
 };
@@ -92,15 +92,19 @@ impl Interpreter {
     }
 
     pub(crate) fn check_syntax(&mut self, source: &[u8]) -> std::result::Result<(), String> {
-        let result = self.get_or_compile(Source::Borrowed(source), Kind::Script).map(drop);
+        let result = self.get_or_compile(Source::Borrowed(source), ChunkKind::Script).map(drop);
         self.finish(result)
     }
 
-    pub(crate) fn describe(&mut self, source: &[u8]) -> std::result::Result<Library, String> {
+    pub(crate) fn describe_library(
+        &mut self,
+        source: &[u8],
+    ) -> std::result::Result<Library, String> {
         let name = shebang::library_name(source)?;
         let result =
-            self.get_or_compile(Source::Borrowed(source), Kind::Library).and_then(|chunk| {
-                let Limits { load_work: work, memory, collects_garbage, .. } = self.limits;
+            self.get_or_compile(Source::Borrowed(source), ChunkKind::Library).and_then(|chunk| {
+                let Limits { load_work: work, memory_max: memory, collects_garbage, .. } =
+                    self.limits;
                 // This runs outside the replicated log, so the newest metering rules apply.
                 let prices = CostModel { collects_garbage, meters_all_bytes: true };
                 let terms = Budget { instructions: work, memory, meters_all_bytes: true };
@@ -120,7 +124,8 @@ impl Interpreter {
     }
 
     fn execute(&mut self, invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>> {
-        let kind = if invocation.function.is_some() { Kind::Library } else { Kind::Script };
+        let kind =
+            if invocation.function.is_some() { ChunkKind::Library } else { ChunkKind::Script };
         let chunk = self.get_or_compile(invocation.source, kind)?;
         let (collects_garbage, meters_all_bytes) =
             (self.limits.collects_garbage, host.meters_all_bytes());
@@ -169,22 +174,22 @@ impl Interpreter {
     fn memory_max(&self, invocation: &Invocation) -> usize {
         let all = invocation.keys.iter().chain(invocation.args);
         let bytes: usize = all.map(|it| it.len() + ARGUMENT_OVERHEAD).sum();
-        self.limits.memory
+        self.limits.memory_max
             + if self.limits.collects_garbage { ARGUMENT_MEMORY_FACTOR * bytes } else { 0 }
     }
 
-    fn get_or_compile(&mut self, source: Source, kind: Kind) -> Result<Root> {
+    fn get_or_compile(&mut self, source: Source, kind: ChunkKind) -> Result<Root> {
         self.chunks.find(source, kind).map_or_else(|| self.compile(source.bytes(), kind), Ok)
     }
 
-    fn compile(&mut self, source: &[u8], kind: Kind) -> Result<Root> {
+    fn compile(&mut self, source: &[u8], kind: ChunkKind) -> Result<Root> {
         let (wrong_shebang, name, doing) = match kind {
-            Kind::Script => (
+            ChunkKind::Script => (
                 shebang::flags_of(source).err(),
                 c"@user_script",
                 "compiling script (new function)",
             ),
-            Kind::Library => {
+            ChunkKind::Library => {
                 (shebang::library_name(source).err(), c"@user_function", "compiling function")
             }
         };
@@ -194,7 +199,7 @@ impl Interpreter {
         // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
         let terms = Budget {
             instructions: self.limits.compile_work,
-            memory: self.limits.memory,
+            memory: self.limits.memory_max,
             meters_all_bytes: false,
         };
         let Outcome { heap, exit_status, value, .. } =
@@ -260,7 +265,7 @@ impl Interpreter {
                     if self.limits.collects_garbage {
                         meter::current_reading().memory_max
                     } else {
-                        self.limits.memory
+                        self.limits.memory_max
                     } >> 20
                 ))))
             }

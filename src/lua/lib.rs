@@ -219,7 +219,7 @@ pub fn check_syntax(source: &[u8]) -> Result<(), String> {
 /// If it does not compile, fails, or registers nothing.
 pub fn describe_library(source: &[u8]) -> Result<Library, String> {
     sunstar_meter::begin_call(u64::MAX);
-    with_interpreter(NEWEST_LIMITS, |interpreter| interpreter.describe(source))
+    with_interpreter(NEWEST_LIMITS, |interpreter| interpreter.describe_library(source))
 }
 
 /// Returns the name of a script: its SHA-1 digest in lower case.

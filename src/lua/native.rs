@@ -131,11 +131,16 @@ impl<'v> Meter<'v> {
     /// Creates the table `{name = value}`.
     pub(crate) fn new_table_with(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
         let table = self.new_table()?;
-        self.set(table, self.new_string(name)?, value)?;
+        self.set_entry(table, self.new_string(name)?, value)?;
         Ok(Value::Table(table))
     }
 
-    pub(crate) fn set(&self, table: Table<'v>, key: Value<'v>, value: Value<'v>) -> Result<()> {
+    pub(crate) fn set_entry(
+        &self,
+        table: Table<'v>,
+        key: Value<'v>,
+        value: Value<'v>,
+    ) -> Result<()> {
         self.charge(20, 80)?;
         match key {
             Value::Nil => return Err(self.throw(self.new_string("table index is nil")?)),

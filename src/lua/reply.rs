@@ -200,7 +200,7 @@ impl<'a, 'r> Decoder<'a, 'r> {
     ) -> Result<Value<'a>> {
         let table = self.meter.new_table()?;
         for _ in 0..size {
-            self.meter.set(table, self.decode_value()?, value(self)?)?;
+            self.meter.set_entry(table, self.decode_value()?, value(self)?)?;
         }
         self.meter.new_table_with(tag, Value::Table(table))
     }
@@ -212,8 +212,8 @@ impl<'a, 'r> Decoder<'a, 'r> {
             return meter.new_string(text);
         }
         let table = meter.new_table()?;
-        meter.set(table, meter.new_string("string")?, meter.new_string(text)?)?;
-        meter.set(table, meter.new_string("format")?, meter.new_string(&format[..3])?)?;
+        meter.set_entry(table, meter.new_string("string")?, meter.new_string(text)?)?;
+        meter.set_entry(table, meter.new_string("format")?, meter.new_string(&format[..3])?)?;
         meter.new_table_with("verbatim_string", Value::Table(table))
     }
 

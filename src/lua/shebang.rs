@@ -24,7 +24,7 @@ impl Flags {
         self.named_mut().into_iter().filter(|(_, is_set)| **is_set).map(|(name, _)| name).collect()
     }
 
-    pub(crate) fn declared() -> Self {
+    pub(crate) fn with_shebang() -> Self {
         Self { has_shebang: true, ..Self::default() }
     }
 
@@ -58,7 +58,7 @@ pub fn flags_of(source: &[u8]) -> Result<Flags, String> {
     if let Some(engine) = words.next().filter(|&engine| engine != "#!lua") {
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
-    let mut flags = Flags::declared();
+    let mut flags = Flags::with_shebang();
     for word in words {
         let unknown = || format!("ERR Unknown lua shebang option: {word}");
         let names = unquote(unquote(word).strip_prefix("flags=").ok_or_else(unknown)?);

@@ -71,7 +71,7 @@ pub fn group_by_cause(problems: &mut [Problem]) -> Vec<Problem> {
     causes.dedup();
     let mut summaries: Vec<_> =
         causes.into_iter().map(|it| summarize_cause(it, problems)).collect();
-    let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
+    let position = |problem: &Problem| rules::all_rules().position(|it| it.name == problem.rule);
     summaries.cold_sort_by_key(|summary| (Reverse(summary.severity), position(summary)));
     summaries
 }
@@ -148,7 +148,7 @@ mod tests {
 
     fn summary_lines(problems: &[(&str, &str, &str)]) -> Vec<String> {
         let problem = |&(name, subject, message): &(&str, &str, &str)| {
-            let rule = rules::all().find(|rule| rule.name == name).expect("a rule");
+            let rule = rules::all_rules().find(|rule| rule.name == name).expect("a rule");
             rule.problem(NodeId(1), subject, message)
         };
         let summaries = group_by_cause(&mut problems.iter().map(problem).collect::<Vec<_>>());
@@ -159,7 +159,7 @@ mod tests {
     fn root_causes_refer_to_existing_rules() {
         for it in ROOT_CAUSES {
             for &name in [&[it.cause], it.local_effects, it.global_effects].into_iter().flatten() {
-                let exists = rules::all().any(|rule| rule.name == name);
+                let exists = rules::all_rules().any(|rule| rule.name == name);
                 assert!(name == SYMPTOM_RULE || exists, "{name}");
             }
         }

@@ -254,8 +254,8 @@ pub(crate) fn rates_of(span: &SampleSpan<'_>) -> Rates {
     let (durations, micros) =
         (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
     [
-        span.per_second(span.increase(|it| it.commands.count())),
-        span.per_second(span.increase(|it| it.commands.error_count())),
+        span.per_second(span.increase(|it| it.command_stats.count())),
+        span.per_second(span.increase(|it| it.command_stats.error_count())),
         micros(durations.percentile(50)),
         micros(durations.percentile(99)),
         micros(span.log_write_times().percentile(99)),

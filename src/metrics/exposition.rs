@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use crate::digest::Digest;
-use crate::families::{MetricFamily, MetricSource, SECTIONS, Series, Value};
+use crate::families::{METRIC_SECTIONS, MetricFamily, MetricSource, Series, Value};
 use crate::rules::{self, Rule};
 use crate::sample::Sample;
 
@@ -79,13 +79,15 @@ impl Scrape {
             let count = self.digest.problem_counts.get(rule.name).copied().unwrap_or(0);
             (vec![rule.name.to_owned(), rule.severity.name().to_owned()], count.into())
         };
-        rules::all().filter(|rule| rule.alert_after.is_some()).map(series).collect()
+        rules::all_rules().filter(|rule| rule.alert_after.is_some()).map(series).collect()
     }
 }
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        for MetricFamily { name, help, kind, source } in SECTIONS.iter().flat_map(|(_, it)| *it) {
+        for MetricFamily { name, help, kind, source } in
+            METRIC_SECTIONS.iter().flat_map(|(_, it)| *it)
+        {
             let series = self.series(source);
             if series.iter().all(|(_, value)| matches!(value, Value::Absent)) {
                 continue;

@@ -46,7 +46,7 @@ pub(crate) enum Value {
 }
 
 /// All metrics, grouped by their section in the documentation.
-pub(crate) const SECTIONS: &[(&str, &[MetricFamily])] = &[
+pub(crate) const METRIC_SECTIONS: &[(&str, &[MetricFamily])] = &[
     ("Node", NODE_METRICS),
     ("Commands", COMMAND_METRICS),
     ("Data and movement", DATA_METRICS),
@@ -123,7 +123,7 @@ const COMMAND_METRICS: &[MetricFamily] = &[
     counter(
         "sunstar_command_errors",
         "Errors of both protocols, without redirects",
-        Node(|it| it.commands.error_count().into()),
+        Node(|it| it.command_stats.error_count().into()),
     ),
     counter(
         "sunstar_redis_errors",
@@ -486,14 +486,15 @@ fn build_info(Sample { report, .. }: &Sample) -> Vec<Series> {
 }
 
 fn outcome_series(sample: &Sample) -> Vec<Series> {
-    let series = sample.commands.outcomes.iter().map(|((protocol, command, outcome), &count)| {
-        (vec![(*protocol).to_owned(), command.clone(), outcome.clone()], count.into())
-    });
+    let series =
+        sample.command_stats.outcomes.iter().map(|((protocol, command, outcome), &count)| {
+            (vec![(*protocol).to_owned(), command.clone(), outcome.clone()], count.into())
+        });
     series.collect()
 }
 
 fn duration_series(sample: &Sample) -> Vec<Series> {
-    let series = sample.commands.durations.iter().map(|((protocol, command), &durations)| {
+    let series = sample.command_stats.durations.iter().map(|((protocol, command), &durations)| {
         (vec![(*protocol).to_owned(), command.clone()], durations.into())
     });
     series.collect()
@@ -506,7 +507,7 @@ fn oldest_prepare_age(sample: &Sample) -> Value {
 }
 
 fn redis_errors(sample: &Sample) -> Vec<Series> {
-    let errors = sample.commands.redis_errors.iter();
+    let errors = sample.command_stats.redis_errors.iter();
     errors.map(|(code, &count)| (vec![code.clone()], count.into())).collect()
 }
 

@@ -63,6 +63,8 @@ pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
         cores: report.cores.iter().map(core).collect(),
         machine: host.machine_id,
         spare_cpu: rate(idle + span.increase(|it| it.report.sum(|core| core.meters.poll_time.0))),
-        pipelined: rate(span.increase(|it| it.report.sum(|core| core.meters.txn_stats.pipelined))),
+        pipelined: rate(
+            span.increase(|it| it.report.sum(|core| core.meters.txn_stats.ordered_commands)),
+        ),
     }
 }

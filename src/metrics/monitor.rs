@@ -90,7 +90,7 @@ impl Monitor {
             events: self.events.iter().cloned().collect(),
             ..self.digest.clone()
         };
-        rules::all().for_each(|rule| self.list_problems(now, rule, &mut digest));
+        rules::all_rules().for_each(|rule| self.list_problems(now, rule, &mut digest));
         digest.shift_times(wall.0.wrapping_sub(now.0).cast_signed() / 1_000)
     }
 
@@ -131,7 +131,7 @@ impl Monitor {
         self.digest = Digest::from_span(&last_interval, &self.redis_listeners, usage);
         let report = &sample.report;
         let facts = RuleInput { node: self.node, report, wall_time, last_interval, last_minute };
-        for rule in rules::all() {
+        for rule in rules::all_rules() {
             self.record(now, rule, rule.apply(&facts));
         }
     }

@@ -93,13 +93,13 @@ struct GroupRow {
     led: Option<LeaderReport>,
 }
 
-struct Summary {
+struct NodeSummary {
     is_up: bool,
     /// The node's last health summary. If the node is down, only its history and events are valid.
     digest: Option<Digest>,
 }
 
-type Summaries = BTreeMap<NodeId, Summary>;
+type NodeSummaries = BTreeMap<NodeId, NodeSummary>;
 
 impl ClusterHealth {
     /// Decodes the nodes' health summaries, and merges them into a cluster overview.
@@ -150,18 +150,18 @@ impl ClusterHealth {
         )
     }
 
-    fn decode_summaries(&self) -> Summaries {
+    fn decode_summaries(&self) -> NodeSummaries {
         let peers = self.peers.iter().map(|(peer, bytes)| {
             let digest = bytes.as_ref().and_then(|it| serde_json::from_slice::<Digest>(it).ok());
             let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
             let digest = digest.map(|it| it.shift_times(-ahead_ms));
-            (peer.node, Summary { is_up: peer.up, digest })
+            (peer.node, NodeSummary { is_up: peer.up, digest })
         });
-        let own = Summary { is_up: true, digest: Some(Digest::clone(&self.own_digest)) };
+        let own = NodeSummary { is_up: true, digest: Some(Digest::clone(&self.own_digest)) };
         peers.chain([(self.node, own)]).collect()
     }
 
-    fn problems(&self, parts: &Summaries) -> (Vec<Problem>, Vec<String>) {
+    fn problems(&self, parts: &NodeSummaries) -> (Vec<Problem>, Vec<String>) {
         let mute = parts.iter().filter(|(_, part)| part.is_up && part.digest.is_none());
         let mute = mute.map(|(&node, _)| rules::missing_report_problem(self.node, node));
         let listeners = self.map.nodes.iter().filter_map(|it| {
@@ -192,21 +192,28 @@ impl ClusterHealth {
             problems.extend(subjects.into_values().take(LISTED_ITEMS_MAX));
         }
         // Break ties by position in the rule table, which lists causes before their symptoms.
-        let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
+        let position =
+            |problem: &Problem| rules::all_rules().position(|it| it.name == problem.rule);
         problems.cold_sort_by_key(|problem| (Reverse(problem.severity), position(problem)));
         (problems, abridged)
     }
 
-    fn unserved_slots(&self, parts: &Summaries, down_nodes: &[NodeId]) -> Option<UnservedSlots> {
+    fn unserved_slots(
+        &self,
+        parts: &NodeSummaries,
+        down_nodes: &[NodeId],
+    ) -> Option<UnservedSlots> {
         let outdated = parts.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
         let (digests, stale_digests) = (live_digests(parts).collect(), outdated.collect());
         let reports = HealthReports { down_nodes, digests, stale_digests };
         UnservedSlots::find(&self.map, &reports)
     }
 
-    fn node_row(&self, info: &NodeInfo, part: Option<&Summary>) -> NodeRow {
-        let (digest, policy) =
-            (part.and_then(Summary::live_digest), self.plan_status.as_ref().map(|it| &it.policy));
+    fn node_row(&self, info: &NodeInfo, part: Option<&NodeSummary>) -> NodeRow {
+        let (digest, policy) = (
+            part.and_then(NodeSummary::live_digest),
+            self.plan_status.as_ref().map(|it| &it.policy),
+        );
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
@@ -220,7 +227,7 @@ impl ClusterHealth {
         }
     }
 
-    fn group_rows(&self, parts: &Summaries) -> Vec<GroupRow> {
+    fn group_rows(&self, parts: &NodeSummaries) -> Vec<GroupRow> {
         // Summaries differ in age, so two nodes may claim to lead a group. The higher term wins.
         let mut claims: Vec<_> = live_digests(parts).flat_map(|digest| &digest.groups).collect();
         claims.cold_sort_by_key(|claim| claim.term);
@@ -238,7 +245,7 @@ impl ClusterHealth {
     }
 }
 
-impl Summary {
+impl NodeSummary {
     fn live_digest(&self) -> Option<&Digest> {
         self.digest.as_ref().filter(|_| self.is_up)
     }
@@ -254,12 +261,12 @@ impl Summary {
     }
 }
 
-fn live_digests(parts: &Summaries) -> impl Iterator<Item = &Digest> {
-    parts.values().filter_map(Summary::live_digest)
+fn live_digests(parts: &NodeSummaries) -> impl Iterator<Item = &Digest> {
+    parts.values().filter_map(NodeSummary::live_digest)
 }
 
 /// Merges the migrating slot ranges. Source and destination both report them, since either may lack a leader.
-fn migrating_slots(parts: &Summaries) -> Vec<SlotRange> {
+fn migrating_slots(parts: &NodeSummaries) -> Vec<SlotRange> {
     let mut ranges: Vec<_> =
         live_digests(parts).flat_map(|it| it.in_transit.iter().copied()).collect();
     ranges.cold_sort();
@@ -273,7 +280,7 @@ fn migrating_slots(parts: &Summaries) -> Vec<SlotRange> {
     ranges
 }
 
-fn merge_rate_history(parts: &Summaries, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
+fn merge_rate_history(parts: &NodeSummaries, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
     let merge = |a: Rates, b: Rates| {
         std::array::from_fn(|i| {
             if i < SUMMED_RATE_COUNT { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
@@ -288,7 +295,7 @@ fn merge_rate_history(parts: &Summaries, now_ms: u64) -> Vec<(u64, Option<Rates>
 }
 
 /// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.
-fn merge_events(parts: &Summaries, outlook: Option<&PlanStatus>) -> Vec<Event> {
+fn merge_events(parts: &NodeSummaries, outlook: Option<&PlanStatus>) -> Vec<Event> {
     let step = |(at_ms, text)| Event { at_ms, text, ..Event::default() };
     let steps: Vec<_> = outlook.into_iter().flat_map(|it| &it.steps).cloned().map(step).collect();
     let digests = parts.values().filter_map(|part| part.digest.as_ref());

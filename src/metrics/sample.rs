@@ -12,7 +12,7 @@ use crate::report::{CoreReport, NodeReport};
 pub struct Sample {
     pub(crate) report: NodeReport,
     pub(crate) host: HostStats,
-    pub(crate) commands: CommandStats,
+    pub(crate) command_stats: CommandStats,
 }
 
 /// Process and machine data from the operating system and the configuration.
@@ -52,9 +52,9 @@ pub struct Volume {
 impl Sample {
     /// Creates a sample and aggregates the cores' command statistics. Too slow to run on a core's thread.
     pub fn new(report: NodeReport, host: HostStats) -> Self {
-        let mut commands = CommandStats::default();
-        report.cores.iter().for_each(|core| commands.add(&core.meters));
-        Self { report, host, commands }
+        let mut command_stats = CommandStats::default();
+        report.cores.iter().for_each(|core| command_stats.add(&core.meters));
+        Self { report, host, command_stats }
     }
 
     fn log_write_times(&self) -> Histogram {
@@ -91,7 +91,7 @@ impl SampleSpan<'_> {
     }
 
     pub(crate) fn command_durations(&self) -> Histogram {
-        self.to.commands.all_durations().since(&self.from.commands.all_durations())
+        self.to.command_stats.all_durations().since(&self.from.command_stats.all_durations())
     }
 
     pub(crate) fn log_write_times(&self) -> Histogram {

@@ -107,7 +107,7 @@ struct FoundingParameters {
 #[derive(Debug)]
 pub struct Bootstrap {
     node: NodeId,
-    founding: FoundingConfig,
+    founding_config: FoundingConfig,
     lanes: InitialLaneCounts,
     /// The first node of the list, which alone founds the cluster.
     founder: NodeId,
@@ -155,7 +155,7 @@ impl Bootstrap {
         now: Time,
         node: NodeId,
         listed: impl IntoIterator<Item = (NodeId, String)>,
-        founding: FoundingConfig,
+        founding_config: FoundingConfig,
         lanes: InitialLaneCounts,
         election_timeout: Micros,
     ) -> Self {
@@ -173,10 +173,10 @@ impl Bootstrap {
         let between_calls =
             silence_max(election_timeout).0 + RECONNECT_DELAY_MAX.0 + TICK_DURATION_MAX.0;
         let listen_time_left =
-            Micros(if founding.state == InitialState::New { 0 } else { between_calls });
+            Micros(if founding_config.state == InitialState::New { 0 } else { between_calls });
         Self {
             node,
-            founding,
+            founding_config,
             lanes,
             founder,
             contacts,
@@ -279,7 +279,7 @@ impl Bootstrap {
             }
             _ => return Ok(None),
         }
-        let is_forbidden = self.founding.state == InitialState::Existing
+        let is_forbidden = self.founding_config.state == InitialState::Existing
             && !is_planted(PlantedBug::RetiredFounderBegins);
         if is_forbidden || self.removed_by.is_some() {
             return Ok(None);
@@ -293,7 +293,8 @@ impl Bootstrap {
             }
         }
         let is_unheard = self.answers().all(|(_, answer)| matches!(answer, Response::Unusable(_)));
-        let founds = self.founder == self.node && self.founding.state != InitialState::Existing;
+        let founds =
+            self.founder == self.node && self.founding_config.state != InitialState::Existing;
         let founds = founds && self.last_inbound_peer.is_none() && is_unheard && has_listened;
         Ok(founds.then_some(StartMode::Founder))
     }
@@ -320,7 +321,7 @@ impl Bootstrap {
                  this lasts, {join}; for a new cluster, stop {caller} or choose another --cluster-name"
             ));
         }
-        if self.founding.state == InitialState::Existing {
+        if self.founding_config.state == InitialState::Existing {
             return Some(format!(
                 "waiting for a node that knows {node}: the data directory is empty, and \
                  --initial-cluster-state is `existing`. Mount the data volume, start the other nodes, or {join}; \
@@ -390,7 +391,9 @@ impl Bootstrap {
     fn check_settings(&self, node: NodeId, cluster: ClusterId) -> Result<(), SettingMismatch> {
         let began = self.parameters_of(cluster).expect("other answers are useless");
         let lanes = ("--lanes", self.lanes.requested.map(u32::from), began.lanes.into());
-        for (flag, asked, theirs) in [lanes, ("--groups", self.founding.groups, began.groups)] {
+        for (flag, asked, theirs) in
+            [lanes, ("--groups", self.founding_config.groups, began.groups)]
+        {
             if let Some(ours) = asked.filter(|&ours| ours != theirs) {
                 return Err(SettingMismatch { node, flag, theirs, ours });
             }
@@ -421,7 +424,7 @@ impl Bootstrap {
             None if is_planted(PlantedBug::RetiredFounderBegins) => Response::Awaited(cluster),
             None if sends_maps => Response::Removed(cluster),
             _ if came_later || !contact.is_initial => Response::MembershipUnknown,
-            None if self.founding.state == InitialState::Existing => {
+            None if self.founding_config.state == InitialState::Existing => {
                 Response::Member(cluster, None)
             }
             _ => Response::Awaited(cluster),

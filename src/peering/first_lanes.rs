@@ -5,7 +5,7 @@
 //! `schema/superblock.md`.
 
 use sunstar_base::{ClusterId, NodeId};
-use sunstar_placement::REPLICAS;
+use sunstar_placement::DEFAULT_REPLICAS;
 
 use crate::identity::Founders;
 
@@ -28,7 +28,7 @@ impl InitialLaneCounts {
             let entry = (lanes > 1).then_some((NodeId(0), count.as_str()));
             Founders::new(name, &nodes.iter().copied().chain(entry).collect::<Vec<_>>())
         };
-        Self { requested, founders: (1..=nodes.len().min(REPLICAS)).map(with).collect() }
+        Self { requested, founders: (1..=nodes.len().min(DEFAULT_REPLICAS)).map(with).collect() }
     }
 
     /// Returns the hash of the founding settings for `lanes` lanes; `None` if groups have too few members for that.

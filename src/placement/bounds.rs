@@ -12,4 +12,4 @@ pub const FIRST_EPOCH: u64 = 1;
 pub const GROUPS_MAX: usize = 4_096;
 
 /// The default number of replicas per group; see [`Policy`](super::Policy).
-pub const REPLICAS: usize = 3;
+pub const DEFAULT_REPLICAS: usize = 3;

@@ -112,7 +112,7 @@ impl Forecast {
         let load = &loads[&node];
         let busy_percent = capped_percent(core.busy_micros(), 1_000_000);
 
-        let held = map.active().filter(|group| group.members.contains(&node));
+        let held = map.active_groups().filter(|group| group.members.contains(&node));
         let homes: BTreeSet<_> = held.filter_map(|group| load.home_core(group.id)).collect();
         let cores_percent =
             percent_of(homes.len() as u64 * u64::from(core.cpu), load.sum(|it| it.cpu));
@@ -134,7 +134,7 @@ impl Forecast {
 
         let capacity =
             cores_percent.min(cpus_percent).min(percent_of(100, hot_slot_percent.into()));
-        let (crossing, groups) = (u64::from(crossing_percent), map.active().count() as u64);
+        let (crossing, groups) = (u64::from(crossing_percent), map.active_groups().count() as u64);
         let several = u64::from(capped_percent(multi_slot, commands));
         let kinds = [
             (SINGLE_SLOT_COST, 100 - crossing),

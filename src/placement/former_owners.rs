@@ -77,7 +77,7 @@ mod tests {
     use sunstar_base::{SLOT_COUNT, WallTime};
 
     use super::*;
-    use crate::gathering::tests::node;
+    use crate::gathering::tests::node_info;
     use crate::{Command, HANDOVERS_KEPT, Handover, Master, PlacementError};
 
     const SLOT: Slot = Slot::new(7).expect("a slot");
@@ -85,7 +85,7 @@ mod tests {
     const GROUP_COUNT: u32 = 4;
 
     fn new_master() -> Master {
-        Master::new(ShardMap::initial(vec![node(1)], GROUP_COUNT).expect("valid"))
+        Master::new(ShardMap::initial(vec![node_info(1)], GROUP_COUNT).expect("valid"))
     }
 
     /// Moves `slot` to group `to`, unless that group already owns it.
@@ -99,7 +99,7 @@ mod tests {
         epochs: Vec<u64>,
         owner: GroupId,
         /// The epoch in which `owner` received the slot.
-        epoch: u64,
+        holder_epoch: u64,
     }
 
     impl Model {
@@ -119,9 +119,9 @@ mod tests {
             let group = GroupId(random.u32(1..=GROUP_COUNT));
             let epoch = self.epoch(group);
             let (was, is) = self.slot_owners(epoch);
-            if was != is && [was, is].contains(&group) && epoch > self.epoch {
+            if was != is && [was, is].contains(&group) && epoch > self.holder_epoch {
                 if self.owner == was && [was, is].map(|group| self.epoch(group)) == [epoch; 2] {
-                    (self.owner, self.epoch) = (is, epoch);
+                    (self.owner, self.holder_epoch) = (is, epoch);
                 }
             } else if epoch < self.master.latest().epoch {
                 self.epochs[group.0 as usize - 1] += 1;
@@ -132,7 +132,7 @@ mod tests {
         fn redirect_from(&self, group: GroupId) -> GroupId {
             let epoch = self.epoch(group);
             match self.slot_owners(epoch) {
-                (was, is) if was != is && is == group && epoch > self.epoch => was,
+                (was, is) if was != is && is == group && epoch > self.holder_epoch => was,
                 _ => self.master.latest().redirect_target(SLOT, group, epoch).expect("remembered"),
             }
         }
@@ -146,7 +146,7 @@ mod tests {
             let master = new_master();
             let owner = master.latest().group_of(SLOT);
             let mut world =
-                Model { master, epochs: vec![1; GROUP_COUNT as usize], owner, epoch: 1 };
+                Model { master, epochs: vec![1; GROUP_COUNT as usize], owner, holder_epoch: 1 };
             for _ in 0..100 {
                 if random.u32(0..4) == 0 && world.master.latest().epoch < 12 {
                     let slot = if random.u32(0..4) == 0 { OTHER_SLOT } else { SLOT };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
-use super::{GroupInfo, Layout, REPLICAS, ShardMap};
+use super::{DEFAULT_REPLICAS, GroupInfo, Layout, ShardMap};
 
 /// The tolerated imbalance of slots between nodes, in percent of the shares they would have if all groups owned slots.
 const IMBALANCE_PERCENT_MAX: usize = 110;
@@ -17,7 +17,7 @@ impl Layout {
     ///
     /// An automatic change must move a slot, and yields to an operator's command that was logged first.
     pub fn owners_after(self, map: &ShardMap) -> Option<Vec<GroupId>> {
-        let all = || map.active().map(|group| group.id).collect();
+        let all = || map.active_groups().map(|group| group.id).collect();
         let owners = match self {
             Self::Gathered | Self::Pinned => return Some(fewest_owner_groups(map, &[])),
             Self::Spread => return Some(all()),
@@ -38,12 +38,13 @@ impl Layout {
 ///
 /// Greedily picks the group whose members hold the least so far. No replica moves.
 fn fewest_owner_groups(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
-    let (all, counts) = (NodeCoverage::from_groups(map.active()), map.slot_counts());
-    let (chosen, mut others): (Vec<_>, Vec<_>) = map.active().partition(|it| kept.contains(&it.id));
+    let (all, counts) = (NodeCoverage::from_groups(map.active_groups()), map.slot_counts());
+    let (chosen, mut others): (Vec<_>, Vec<_>) =
+        map.active_groups().partition(|it| kept.contains(&it.id));
     let mut cover = NodeCoverage::from_groups(chosen);
     while !cover.is_as_even_as(&all) {
         let cost = |group: &GroupInfo| {
-            let missing_replicas = REPLICAS.saturating_sub(group.members.len());
+            let missing_replicas = DEFAULT_REPLICAS.saturating_sub(group.members.len());
             let held: usize =
                 group.members.iter().filter_map(|node| cover.replica_counts.get(node)).sum();
             // Prefer a group that already owns most or some of the slots, because fewer slots then have to move.
@@ -105,15 +106,15 @@ pub(crate) mod tests {
     use super::*;
     use crate::{Command, Master, NodeInfo, Refusal};
 
-    const SATURATED: Layout = Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
+    const SATURATED_LAYOUT: Layout = Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
 
-    pub(crate) fn node(id: u64) -> NodeInfo {
+    pub(crate) fn node_info(id: u64) -> NodeInfo {
         let (client_address, peer_address) = (format!("n{id}:1"), format!("n{id}:2"));
         NodeInfo { id: NodeId(id), client_address, peer_address }
     }
 
     pub(crate) fn consolidated_master(nodes: u32, cores: u32) -> Master {
-        let map = ShardMap::initial((1..=nodes.into()).map(node).collect(), nodes * cores);
+        let map = ShardMap::initial((1..=nodes.into()).map(node_info).collect(), nodes * cores);
         let mut master = Master::new(map.unwrap());
         apply_layout(&mut master, Layout::New).unwrap();
         master
@@ -138,12 +139,15 @@ pub(crate) mod tests {
     fn a_fourth_node_gets_its_share_and_a_third_changes_nothing() {
         let mut master = consolidated_master(2, 6);
         for (id, owners) in [(3, Err(Refusal::NoChange)), (4, Ok(4))] {
-            master.apply(&Command::AddNode(node(id)), WallTime(0)).unwrap();
+            master.apply(&Command::AddNode(node_info(id)), WallTime(0)).unwrap();
             assert_eq!(apply_layout(&mut master, Layout::Widened), owners);
         }
-        assert_eq!(apply_layout(&mut master, SATURATED), Ok(12));
+        assert_eq!(apply_layout(&mut master, SATURATED_LAYOUT), Ok(12));
         let layouts = [1, 2, 4, 5, 6].map(|epoch| master.map_at(epoch).unwrap().layout);
-        assert_eq!(layouts, [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED]);
+        assert_eq!(
+            layouts,
+            [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED_LAYOUT]
+        );
     }
 
     #[test]
@@ -152,12 +156,12 @@ pub(crate) mod tests {
         for command in [moved, Command::Arrange(Layout::Pinned), Command::Arrange(Layout::Spread)] {
             let mut master = consolidated_master(3, 2);
             master.apply(&command, WallTime(0)).unwrap();
-            for step in [Layout::New, Layout::Widened, SATURATED] {
+            for step in [Layout::New, Layout::Widened, SATURATED_LAYOUT] {
                 assert_eq!(apply_layout(&mut master, step), Err(Refusal::NoChange), "{command:?}");
             }
             assert_eq!(apply_layout(&mut master, Layout::Gathered), Ok(1));
             assert_eq!(apply_layout(&mut master, Layout::Gathered), Err(Refusal::NoChange));
-            assert_eq!(apply_layout(&mut master, SATURATED), Ok(6));
+            assert_eq!(apply_layout(&mut master, SATURATED_LAYOUT), Ok(6));
         }
     }
 

@@ -18,7 +18,7 @@ impl Master {
     /// There are no commands if one of the groups owns slots, or too few nodes are up for a new group.
     pub fn successors(&self, stranded: &[GroupId], up: &[(NodeId, Incarnation)]) -> Vec<Command> {
         let (map, policy) = (self.latest(), self.policy());
-        let mut takers = policy.hosts(map);
+        let mut takers = policy.eligible_nodes(map);
         let replicas = takers.len().min(policy.replicas.into());
         takers.retain(|node| up.iter().any(|it| it.0 == *node) && !policy.away.contains(node));
         if takers.len() < replicas || map.owning_groups().iter().any(|it| stranded.contains(it)) {
@@ -48,7 +48,7 @@ impl Master {
         for at in 0..wanted.groups.len() {
             match before.group(wanted.groups[at].id) {
                 Some(known) => wanted.groups[at].clone_from(known),
-                None => place(&mut wanted, at, self.policy(), takers)?,
+                None => place_new_group(&mut wanted, at, self.policy(), takers)?,
             }
         }
         let command = plain.with_amendment(MapAmendment::from_diff(&draft.map, &wanted));
@@ -57,7 +57,12 @@ impl Master {
 }
 
 /// Spreads the new group at index `at` across zones, on the nodes in `takers` that hold the fewest earlier groups.
-fn place(map: &mut ShardMap, at: usize, policy: &Policy, takers: &[NodeId]) -> Option<()> {
+fn place_new_group(
+    map: &mut ShardMap,
+    at: usize,
+    policy: &Policy,
+    takers: &[NodeId],
+) -> Option<()> {
     let (earlier, mut members) = (&map.groups[..at], Vec::new());
     let held = |node| earlier.iter().filter(|it| it.members.contains(&node)).count();
     while members.len() < map.groups[at].members.len() {
@@ -77,11 +82,12 @@ mod tests {
     use sunstar_base::Slot;
 
     use super::*;
-    use crate::gathering::tests::node;
+    use crate::gathering::tests::node_info;
 
     #[test]
     fn group_replacement_moves_nothing_and_is_resumable() {
-        let map = ShardMap::initial((1..=5).map(node).collect(), 5).unwrap().with_lanes(2).unwrap();
+        let map =
+            ShardMap::initial((1..=5).map(node_info).collect(), 5).unwrap().with_lanes(2).unwrap();
         let mut first = Master::new(map);
         let gather = Command::Move { slots: Slot::all().collect(), to: GroupId(1) };
         first.apply(&gather, WallTime(0)).unwrap();

@@ -17,8 +17,8 @@ use super::balance::{place_lanes, place_meta_group};
 use super::handovers::Handovers;
 use super::shard_map::checked_nodes;
 use super::{
-    FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, PlacementError, Policy, REPLICAS,
-    Refusal, ShardMap,
+    DEFAULT_REPLICAS, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, PlacementError,
+    Policy, Refusal, ShardMap,
 };
 
 impl ShardMap {
@@ -100,7 +100,7 @@ fn initial_lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
 
 /// Places the meta group on the first `nodes`, led by the member that leads the fewest `groups`.
 fn initial_meta(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
-    let members: Vec<NodeId> = nodes.iter().copied().take(REPLICAS).collect();
+    let members: Vec<NodeId> = nodes.iter().copied().take(DEFAULT_REPLICAS).collect();
     let mut meta = GroupInfo::new(META, members, NodeId(0), FIRST_EPOCH);
     place_meta_group(&mut meta, groups, nodes, &Policy::default());
     meta
@@ -115,7 +115,7 @@ fn groups_per_leader(nodes: usize, groups: u32) -> impl Iterator<Item = usize> {
 /// Builds group `id`, which is number `place` among the groups that `nodes[leader]` leads.
 fn initial_group(nodes: &[NodeId], id: GroupId, leader: usize, place: usize) -> GroupInfo {
     let others = nodes.len() - 1;
-    let followers = (0..others.min(REPLICAS - 1))
+    let followers = (0..others.min(DEFAULT_REPLICAS - 1))
         .map(|follower| leader + 1 + (place + follower) % others)
         .map(|position| nodes[position % nodes.len()]);
     let mut members: Vec<NodeId> = followers.chain([nodes[leader]]).collect();

@@ -41,11 +41,11 @@ mod tasks;
 mod transition;
 
 pub use amendment::{AmendedGroup, MapAmendment};
-pub use bounds::{FIRST_EPOCH, GROUPS_MAX, META, REPLICAS};
+pub use bounds::{DEFAULT_REPLICAS, FIRST_EPOCH, GROUPS_MAX, META};
 pub use catalogue::{
-    BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupName, BackupRunner,
-    BackupStatus, Catalogue, CatalogueChange, Criteria, Failure, RESTORING_ERROR, Schedule, Stage,
-    StoredBackup, format_duration, has_ignored_suffix,
+    BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupFailure, BackupName,
+    BackupRunner, BackupStatus, Catalogue, CatalogueChange, Criteria, RESTORING_ERROR, Schedule,
+    Stage, StoredBackup, format_duration, has_ignored_suffix,
 };
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;

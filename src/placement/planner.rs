@@ -73,7 +73,7 @@ mod tests {
 
     use super::*;
     use crate::forecast::tests::saturated_load;
-    use crate::gathering::tests::{consolidated_master, node};
+    use crate::gathering::tests::{consolidated_master, node_info};
     use crate::{Command, Master};
 
     /// Simulates a minute, and returns each layout change with its second. `load` gives a node's report at a second.
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn adding_a_node_does_not_spread_slots() {
         let mut master = consolidated_master(3, 4);
-        master.apply(&Command::AddNode(node(4)), WallTime(0)).unwrap();
+        master.apply(&Command::AddNode(node_info(4)), WallTime(0)).unwrap();
         assert_eq!(layout_changes(master, |_, id| Some(saturated_load(id, 1))), []);
     }
 }

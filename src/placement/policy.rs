@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, NodeId};
 
-use super::{REPLICAS, ShardMap};
+use super::{DEFAULT_REPLICAS, ShardMap};
 
 /// The supported replica counts. An even count tolerates no more failures than the odd count below it.
 pub const REPLICA_COUNTS: [u8; 4] = [1, 3, 5, 7];
@@ -93,7 +93,7 @@ impl Default for Policy {
     fn default() -> Self {
         let (leader_zone, flags, zones, away, lost, pinned, handled) = Default::default();
         Self {
-            replicas: REPLICAS.try_into().expect("a few"),
+            replicas: DEFAULT_REPLICAS.try_into().expect("a few"),
             replace_after_s: 0,
             balances: false,
             is_paused: false,
@@ -158,7 +158,7 @@ impl Policy {
     }
 
     /// The nodes that may hold replicas, ascending.
-    pub fn hosts(&self, map: &ShardMap) -> Vec<NodeId> {
+    pub fn eligible_nodes(&self, map: &ShardMap) -> Vec<NodeId> {
         let nodes = map.nodes.iter().map(|node| node.id);
         nodes.filter(|node| !map.draining.contains(node) && !self.lost.contains(node)).collect()
     }

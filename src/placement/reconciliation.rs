@@ -177,11 +177,11 @@ impl std::fmt::Display for LostSlots {
 mod tests {
 
     use super::*;
-    use crate::gathering::tests::node;
+    use crate::gathering::tests::node_info;
 
     /// Returns the owner of slot 7 and whether it may be stale, given the copies of g2 (recovered) and g3.
     fn reconcile_slot(copies: [Option<(State, u64)>; 2]) -> (u32, bool) {
-        let map = ShardMap::initial(vec![node(1)], 3).expect("valid");
+        let map = ShardMap::initial(vec![node_info(1)], 3).expect("valid");
         let inventory = |at: usize| {
             let holding = |(state, epoch)| HeldRange { first: 7, last: 7, state, epoch };
             let ranges = copies[at].map(holding).into_iter().collect();

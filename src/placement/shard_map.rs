@@ -261,7 +261,7 @@ impl ShardMap {
     }
 
     /// The groups that may be given slots, ascending.
-    pub(super) fn active(&self) -> impl Iterator<Item = &GroupInfo> {
+    pub(super) fn active_groups(&self) -> impl Iterator<Item = &GroupInfo> {
         self.groups.iter().filter(|group| !self.leaving.contains(&group.id))
     }
 

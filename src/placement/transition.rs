@@ -40,12 +40,12 @@ mod tests {
 
     use super::*;
     use crate::Master;
-    use crate::gathering::tests::node;
+    use crate::gathering::tests::node_info;
     use crate::master::tests::join;
 
     #[test]
     fn slots_gained_by_one_group_are_lost_by_another() {
-        let mut master = Master::new(ShardMap::initial(vec![node(1)], 3).expect("valid"));
+        let mut master = Master::new(ShardMap::initial(vec![node_info(1)], 3).expect("valid"));
         let before = master.latest().clone();
         master.apply(&join(1, 1), WallTime(0)).expect("accepted");
         let after = master.latest();

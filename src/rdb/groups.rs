@@ -14,7 +14,7 @@ use sunstar_meter as meter;
 use crate::input::Input;
 use crate::output::{Output, push_length, push_number, push_string};
 use crate::value::LayoutField::{self, Bytes, Lengths, Repeated, Text};
-use crate::value::skip;
+use crate::value::skip_fields;
 use crate::{Error, StreamId};
 
 /// The RDB type codes of the stream encodings of Redis 5, 7.0, 7.2, 8.6 and 8.8.
@@ -132,14 +132,14 @@ pub(crate) fn read_stream_state(
 ) -> Result<Option<StreamState>, Error> {
     let mut state = StreamState::EMPTY;
     if type_code >= STREAM_V2 {
-        skip(input, &[Lengths(2)])?;
+        skip_fields(input, &[Lengths(2)])?;
         state.max_deleted_id = StreamId::new(input.read_len()?, input.read_len()?);
         state.removed_count = input.read_len()?.saturating_sub(length);
     }
     let mut decoder = Decoder { input, type_code, free_bytes: Some(room) };
     state.groups = decoder.read_list(Decoder::read_group)?;
     let fits = decoder.free_bytes.is_some();
-    skip(input, if type_code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
+    skip_fields(input, if type_code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
     if fits && !are_distinct(state.groups.iter().map(|it| &it.name)) {
         return Err(INVALID_GROUP);
     }
@@ -155,10 +155,10 @@ pub(crate) fn skip_stream_state(input: &mut Input<impl Read>, code: u8) -> Resul
         // The newest encoding also lists the entries that `XNACK` has released.
         _ => (5, &[Text, Lengths(3), PENDING_LAYOUT, CONSUMERS_V3_LAYOUT, Repeated(&[ID_LAYOUT])]),
     };
-    skip(input, &[Lengths(counters)])?;
+    skip_fields(input, &[Lengths(counters)])?;
     let groups = input.read_len()?;
-    (0..groups).try_for_each(|_| skip(input, group))?;
-    skip(input, if code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
+    (0..groups).try_for_each(|_| skip_fields(input, group))?;
+    skip_fields(input, if code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
     Ok(groups)
 }
 
@@ -173,8 +173,11 @@ impl<R: Read> Decoder<'_, R> {
     fn read_group(&mut self) -> Result<ConsumerGroup, Error> {
         let (name, last_id) =
             (self.read_name()?, StreamId::new(self.input.read_len()?, self.input.read_len()?));
-        let entries_read =
-            if self.type_code >= STREAM_V2 { if_known(self.input.read_len()?) } else { None };
+        let entries_read = if self.type_code >= STREAM_V2 {
+            none_if_unknown(self.input.read_len()?)
+        } else {
+            None
+        };
         let pending = self.read_list(|it| {
             Ok(PendingEntry {
                 id: it.read_id()?,
@@ -197,8 +200,11 @@ impl<R: Read> Decoder<'_, R> {
 
     fn read_consumer(&mut self) -> Result<(Consumer, Vec<StreamId>), Error> {
         let (name, seen_ms) = (self.read_name()?, self.read_timestamp()?);
-        let active_ms =
-            if_known(if self.type_code >= STREAM_V3 { self.read_timestamp()? } else { seen_ms });
+        let active_ms = none_if_unknown(if self.type_code >= STREAM_V3 {
+            self.read_timestamp()?
+        } else {
+            seen_ms
+        });
         Ok((Consumer { name, seen_ms, active_ms }, self.read_list(Self::read_id)?))
     }
 
@@ -255,7 +261,7 @@ fn are_distinct<'a>(mut names: impl Iterator<Item = &'a Vec<u8>>) -> bool {
     })
 }
 
-fn if_known(number: u64) -> Option<u64> {
+fn none_if_unknown(number: u64) -> Option<u64> {
     (number != UNKNOWN_NUMBER).then_some(number)
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Input<R> {
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
 const LZF_EXPANSION_MAX: usize = 88;
 
-enum Encoding {
+enum StringEncoding {
     Plain(u64),
     Integer(i64),
     Compressed { stored_len: u64, original_len: u64 },
@@ -83,12 +83,12 @@ impl<R: Read> Input<R> {
 
     pub(crate) fn string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
         match self.read_encoding()? {
-            Encoding::Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
-            Encoding::Plain(length) => match checked_length(length, limit) {
+            StringEncoding::Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
+            StringEncoding::Plain(length) => match checked_length(length, limit) {
                 Some(length) => self.read_bytes(length).map(Some),
                 None => self.skip(length).map(|()| None),
             },
-            Encoding::Compressed { stored_len, original_len: length } => {
+            StringEncoding::Compressed { stored_len, original_len: length } => {
                 match checked_length(length, limit) {
                     Some(length) => self.decompress(stored_len, length).map(Some),
                     None => self.skip(stored_len).map(|()| None),
@@ -109,23 +109,23 @@ impl<R: Read> Input<R> {
 
     pub(crate) fn skip_string(&mut self) -> Result<(), Error> {
         match self.read_encoding()? {
-            Encoding::Integer(_) => Ok(()),
-            Encoding::Plain(stored_len) | Encoding::Compressed { stored_len, .. } => {
+            StringEncoding::Integer(_) => Ok(()),
+            StringEncoding::Plain(stored_len) | StringEncoding::Compressed { stored_len, .. } => {
                 self.skip(stored_len)
             }
         }
     }
 
-    fn read_encoding(&mut self) -> Result<Encoding, Error> {
+    fn read_encoding(&mut self) -> Result<StringEncoding, Error> {
         Ok(match self.read_byte()? {
-            0xC0 => Encoding::Integer(i8::from_le_bytes(self.read_array()?).into()),
-            0xC1 => Encoding::Integer(i16::from_le_bytes(self.read_array()?).into()),
-            0xC2 => Encoding::Integer(i32::from_le_bytes(self.read_array()?).into()),
-            0xC3 => Encoding::Compressed {
+            0xC0 => StringEncoding::Integer(i8::from_le_bytes(self.read_array()?).into()),
+            0xC1 => StringEncoding::Integer(i16::from_le_bytes(self.read_array()?).into()),
+            0xC2 => StringEncoding::Integer(i32::from_le_bytes(self.read_array()?).into()),
+            0xC3 => StringEncoding::Compressed {
                 stored_len: self.read_len()?,
                 original_len: self.read_len()?,
             },
-            first => Encoding::Plain(self.decode_length(first)?),
+            first => StringEncoding::Plain(self.decode_length(first)?),
         })
     }
 

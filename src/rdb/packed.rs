@@ -51,15 +51,15 @@ fn decode_entries(
         let before = bytes.len();
         match byte(bytes)? {
             small @ ..0x80 => emit_number(small.into(), take)?,
-            first @ 0x80..0xC0 => string(usize::from(first & 0x3F), bytes, take)?,
+            first @ 0x80..0xC0 => read_string(usize::from(first & 0x3F), bytes, take)?,
             // A 13-bit signed integer.
             first @ 0xC0..0xE0 => {
                 emit_number((i16::from_be_bytes([first, byte(bytes)?]) << 3 >> 3).into(), take)?;
             }
             first @ 0xE0..0xF0 => {
-                string(u16::from_be_bytes([first & 0x0F, byte(bytes)?]).into(), bytes, take)?;
+                read_string(u16::from_be_bytes([first & 0x0F, byte(bytes)?]).into(), bytes, take)?;
             }
-            0xF0 => string(read_u32(bytes)?, bytes, take)?,
+            0xF0 => read_string(read_u32(bytes)?, bytes, take)?,
             first => read_integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
         }
         end_entry(before - bytes.len(), bytes)?;
@@ -162,11 +162,11 @@ pub(crate) fn decode_ziplist(bytes: &[u8], take: ElementVisitor<'_>) -> Option<(
     while *bytes != END_MARKER {
         read_length(bytes)?;
         match byte(bytes)? {
-            short @ ..0x40 => string(short.into(), bytes, take)?,
+            short @ ..0x40 => read_string(short.into(), bytes, take)?,
             first @ 0x40..0x80 => {
-                string(u16::from_be_bytes([first & 0x3F, byte(bytes)?]).into(), bytes, take)?;
+                read_string(u16::from_be_bytes([first & 0x3F, byte(bytes)?]).into(), bytes, take)?;
             }
-            0x80 => string(
+            0x80 => read_string(
                 u32::from_be_bytes(bytes.split_off(..4)?.try_into().ok()?) as usize,
                 bytes,
                 take,
@@ -187,9 +187,9 @@ pub(crate) fn decode_ziplist(bytes: &[u8], take: ElementVisitor<'_>) -> Option<(
 pub(crate) fn decode_zipmap(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     let bytes = &mut bytes.get(1..)?;
     while *bytes != END_MARKER {
-        string(read_length(bytes)?, bytes, take)?;
+        read_string(read_length(bytes)?, bytes, take)?;
         let (size, unused) = (read_length(bytes)?, byte(bytes)?);
-        string(size, bytes, take)?;
+        read_string(size, bytes, take)?;
         bytes.split_off(..usize::from(unused))?;
     }
     Some(())
@@ -215,7 +215,7 @@ fn read_length(bytes: &mut &[u8]) -> Option<usize> {
     }
 }
 
-fn string(length: usize, bytes: &mut &[u8], take: ElementVisitor<'_>) -> Option<()> {
+fn read_string(length: usize, bytes: &mut &[u8], take: ElementVisitor<'_>) -> Option<()> {
     take(bytes.split_off(..length)?)
 }
 

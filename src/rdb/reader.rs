@@ -7,7 +7,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
 use crate::value::LayoutField::{Bytes, Lengths, Repeated, Text};
-use crate::value::{self, TypeName, Value, skip, skip_key_metadata, skip_module};
+use crate::value::{self, TypeName, Value, skip_fields, skip_key_metadata, skip_module};
 use crate::{Error, REDIS_8_8, VALKEY_VERSION, code, is_redis_8};
 
 /// An RDB file reader. It makes small reads, so the source should be buffered. It reads nothing past the checksum.
@@ -115,7 +115,7 @@ impl<R: Read> Reader<R> {
                 code::OP_EXPIRY_SECONDS => {
                     expiry_ms = Some(i64::from(i32::from_le_bytes(input.read_array()?)) * 1_000);
                 }
-                code::OP_RESIZE_DB => skip(input, &[Lengths(2)])?,
+                code::OP_RESIZE_DB => skip_fields(input, &[Lengths(2)])?,
                 code::OP_AUX_FIELD => {
                     let (name, value) = (input.string_up_to(16)?, input.string_up_to(20)?);
                     let number = value.and_then(|it| u64::try_from(decimal::read(&it)?).ok());
@@ -125,9 +125,9 @@ impl<R: Read> Reader<R> {
                         _ => {}
                     }
                 }
-                code::OP_LFU_FREQUENCY => skip(input, &[Bytes(1)])?,
-                code::OP_IDLE_TIME => skip(input, &[Lengths(1)])?,
-                code::OP_SLOT_INFO => skip(input, &[Lengths(3)])?,
+                code::OP_LFU_FREQUENCY => skip_fields(input, &[Bytes(1)])?,
+                code::OP_IDLE_TIME => skip_fields(input, &[Lengths(1)])?,
+                code::OP_SLOT_INFO => skip_fields(input, &[Lengths(3)])?,
                 code::OP_MODULE_AUX => break Item::ModuleData(skip_module(input)?),
                 code::OP_FUNCTIONS => {
                     break input
@@ -137,11 +137,11 @@ impl<R: Read> Reader<R> {
                 code::OP_FUNCTIONS_PRERELEASE => {
                     let name = first_line(input)?;
                     // Skip the engine name, an optional description and the source code.
-                    skip(input, &[Text, Repeated(&[Text]), Text])?;
+                    skip_fields(input, &[Text, Repeated(&[Text]), Text])?;
                     break Item::SkippedLibrary(name);
                 }
                 code::OP_SLOT_IMPORT if self.version >= VALKEY_VERSION => {
-                    skip(input, &[Text, Repeated(&[Lengths(2)])])?;
+                    skip_fields(input, &[Text, Repeated(&[Lengths(2)])])?;
                     break Item::SlotImport;
                 }
                 code::OP_KEY_METADATA if is_redis_8(self.version) => {

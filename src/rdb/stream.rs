@@ -178,11 +178,14 @@ pub(crate) fn write_nodes<'a>(
             node.push((StreamId::from_bytes(id), arguments_of(fields).unwrap_or_default()));
         }
         push_string(out, &node[0].0.to_bytes());
-        build_node(&node, is_for_redis_8_8).write(out);
+        build_listpack_node(&node, is_for_redis_8_8).write(out);
     }
 }
 
-fn build_node<'a>(entries: &[(StreamId, Vec<&'a [u8]>)], is_for_redis_8_8: bool) -> Listpack<'a> {
+fn build_listpack_node<'a>(
+    entries: &[(StreamId, Vec<&'a [u8]>)],
+    is_for_redis_8_8: bool,
+) -> Listpack<'a> {
     let mut node = Listpack::new(is_for_redis_8_8);
     let ([base_ms, base_sequence], names) = (entries[0].0.parts(), entries[0].1.iter().step_by(2));
     node.push_numbers(&[entries.len() as u64, 0, names.len() as u64]);

@@ -13,7 +13,7 @@ const FIXTURES: [&[u8]; 6] = [
     include_bytes!("fixtures/redis-8.8.rdb"),
 ];
 
-fn items(mut bytes: &[u8]) -> Result<Vec<Item>, Error> {
+fn read_items(mut bytes: &[u8]) -> Result<Vec<Item>, Error> {
     let mut reader = Reader::new(&mut bytes)?;
     let items = std::iter::from_fn(|| reader.next_item().transpose()).collect::<Result<_, _>>()?;
     assert!(bytes.is_empty(), "{} bytes are left", bytes.len());
@@ -47,7 +47,7 @@ fn deadlines_are_written_for_redis_or_for_valkey() {
         writer.write_collection(b"k", &expiring_hash("1"), None).unwrap();
         let file = writer.finish_file().unwrap().into_inner();
         let expected = [key_item("k", Value::Collection(expiring_hash("1")), None)];
-        assert_eq!((&file[..9], &items(&file).unwrap()[..]), (&header[..], &expected[..]));
+        assert_eq!((&file[..9], &read_items(&file).unwrap()[..]), (&header[..], &expected[..]));
     }
     let dumped = payload::dump_collection(&expiring_hash("1"));
     assert_eq!(payload::read_value(&dumped).unwrap(), Value::Collection(expiring_hash("1")));
@@ -119,7 +119,8 @@ fn real_snapshots_yield_values_and_report_unsupported_types() {
                 collection_item(name, Type::Hash, &format!("a={a} b=2"))
             });
         }
-        let mut found: Vec<_> = items(fixture).unwrap().into_iter().map(sorted_by_name).collect();
+        let mut found: Vec<_> =
+            read_items(fixture).unwrap().into_iter().map(sorted_by_name).collect();
         assert!(expected.iter().all(|item| found.contains(item)), "{found:?}");
         found.retain(|item| !expected.contains(item));
         assert!(matches!(found.pop(), Some(Item::Key(last)) if last.database == database));
@@ -135,7 +136,7 @@ fn find_stream(file: &[u8]) -> Collection {
         }
         _ => None,
     };
-    items(file).unwrap().into_iter().find_map(stream).unwrap()
+    read_items(file).unwrap().into_iter().find_map(stream).unwrap()
 }
 
 #[test]
@@ -181,11 +182,11 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
         (b"\xfd\x02\0\0\0\0\x01k\0", string_item("k", "", Some(2_000))),
     ];
     for (body, item) in cases {
-        assert_eq!(items(&rdb_file(body)).unwrap(), [item]);
+        assert_eq!(read_items(&rdb_file(body)).unwrap(), [item]);
     }
     let importing = [b"VALKEY080", &rdb_file(b"\xf3\x01j\x01\0\x09")[9..]].concat();
-    assert_eq!(items(&importing).unwrap(), [Item::SlotImport]);
-    assert_eq!(items(b"REDIS0004\xff").unwrap(), []);
+    assert_eq!(read_items(&importing).unwrap(), [Item::SlotImport]);
+    assert_eq!(read_items(b"REDIS0004\xff").unwrap(), []);
 }
 
 /// The layouts come from `DUMP` in Redis 8.6 and 8.8. Another key follows each value, to detect reading too far.
@@ -221,7 +222,7 @@ fn redis_8_types_are_read_or_reported_as_unsupported() {
     for (parts, item) in cases {
         let file =
             [b"REDIS0014", &rdb_file(&[&parts.concat()[..], b"\0\x01n\0"].concat())[9..]].concat();
-        assert_eq!(items(&file).unwrap(), [item, string_item("n", "", None)]);
+        assert_eq!(read_items(&file).unwrap(), [item, string_item("n", "", None)]);
     }
 }
 
@@ -237,7 +238,7 @@ fn packed_list(length: u32, repeated: &[u8]) -> Vec<u8> {
 fn only_the_two_known_backlen_encodings_are_accepted() {
     for (length, wide) in [(16_378, &b"\0\xff\xff"[..]), (2_097_146, b"\0\xff\xff\xff")] {
         let read =
-            |size| items(&rdb_file(&[b"\x12\x01k", &packed_list(length, size)[..]].concat()));
+            |size| read_items(&rdb_file(&[b"\x12\x01k", &packed_list(length, size)[..]].concat()));
         let list =
             [collection_item("k", Type::List, &format!("=a ={} =b", "x".repeat(length as usize)))];
         let (narrow, wrong) = ([b"\x7f", &wide[2..]].concat(), [b"\x01", &wide[1..]].concat());
@@ -261,8 +262,8 @@ fn restore_before_cluster_version_4_does_not_check_backlens() {
 fn a_newer_version_is_read_up_to_the_first_unknown_type() {
     for header in [b"REDIS0015", b"VALKEY081"] {
         let file = |body| [header, &rdb_file(body)[9..]].concat();
-        assert_eq!(items(&file(b"\0\x01k\0")).unwrap(), [string_item("k", "", None)]);
-        assert!(matches!(items(&file(b"\0\x01k\0\xf2\x81")), Err(Error::UnknownType(242))));
+        assert_eq!(read_items(&file(b"\0\x01k\0")).unwrap(), [string_item("k", "", None)]);
+        assert!(matches!(read_items(&file(b"\0\x01k\0\xf2\x81")), Err(Error::UnknownType(242))));
     }
 }
 
@@ -270,15 +271,18 @@ fn a_newer_version_is_read_up_to_the_first_unknown_type() {
 fn corruption_is_rejected_at_every_offset() {
     let fixture = FIXTURES[2];
     for at in 0..fixture.len() {
-        assert!(matches!(items(&fixture[..at]), Err(Error::Truncated)), "cut at {at}");
+        assert!(matches!(read_items(&fixture[..at]), Err(Error::Truncated)), "cut at {at}");
         let mut flipped = fixture.to_vec();
         flipped[at] ^= 0x10;
-        assert!(items(&flipped).is_err(), "flipped at {at}");
+        assert!(read_items(&flipped).is_err(), "flipped at {at}");
     }
-    assert!(matches!(items(b"REDIS0000"), Err(Error::UnknownVersion(0))));
-    assert!(matches!(items(&rdb_file(b"\x06\x01k")), Err(Error::UnknownType(6))));
-    assert!(matches!(items(&rdb_file(b"\0\x01k\x81exabytes")), Err(Error::Truncated)));
-    assert!(matches!(items(&rdb_file(b"\0\x01k\xc3\x81exabytes\x01")), Err(Error::Invalid(_))));
+    assert!(matches!(read_items(b"REDIS0000"), Err(Error::UnknownVersion(0))));
+    assert!(matches!(read_items(&rdb_file(b"\x06\x01k")), Err(Error::UnknownType(6))));
+    assert!(matches!(read_items(&rdb_file(b"\0\x01k\x81exabytes")), Err(Error::Truncated)));
+    assert!(matches!(
+        read_items(&rdb_file(b"\0\x01k\xc3\x81exabytes\x01")),
+        Err(Error::Invalid(_))
+    ));
 }
 
 #[test]
@@ -294,10 +298,10 @@ fn values_round_trip_at_every_encoding_boundary() {
         let old = payload::read_as_redis_7_4(&dumped, usize::MAX).unwrap();
         assert!(old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() });
         let expiry_ms = (text.len() % 2 == 0).then_some(5);
-        writer.string(b"k", &text, expiry_ms).unwrap();
+        writer.write_string(b"k", &text, expiry_ms).unwrap();
         expected.push(key_item("k", value, expiry_ms));
     }
-    assert!(items(&writer.finish().unwrap()).unwrap() == expected);
+    assert!(read_items(&writer.finish().unwrap()).unwrap() == expected);
 }
 
 #[test]

@@ -71,7 +71,7 @@ pub(crate) fn read_value(
         _ => {
             let (name, fields) =
                 skipped_type_layout(code, version).ok_or(Error::UnknownType(code))?;
-            skip(input, fields)?;
+            skip_fields(input, fields)?;
             Ok(Value::Unsupported(TypeName(name.to_owned())))
         }
     }
@@ -94,26 +94,29 @@ fn skipped_type_layout(code: u8, version: u16) -> Option<(&'static str, &'static
 }
 
 /// Skips `fields`. Every field takes at least a byte, so a corrupt count fails at the end of the input.
-pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[LayoutField]) -> Result<(), Error> {
+pub(crate) fn skip_fields(
+    input: &mut Input<impl Read>,
+    fields: &[LayoutField],
+) -> Result<(), Error> {
     fields.iter().try_for_each(|field| match *field {
         Bytes(count) => input.skip(count),
         Lengths(count) => (0..count).try_for_each(|_| input.read_len().map(drop)),
         Text => input.skip_string(),
-        Repeated(fields) => (0..input.read_len()?).try_for_each(|_| skip(input, fields)),
+        Repeated(fields) => (0..input.read_len()?).try_for_each(|_| skip_fields(input, fields)),
     })
 }
 
 /// Skips a Redis 8.8 array: a count, an optional cursor, and each element's index, tag and value.
 fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
     let count = input.read_len()?;
-    skip(input, &[Repeated(&[Lengths(1)])])?;
+    skip_fields(input, &[Repeated(&[Lengths(1)])])?;
     for _ in 0..count {
         let field = match [input.read_len()?, input.read_len()?] {
             [_, 0 | 3] => Text,
             [_, 1 | 2] => Bytes(8),
             _ => return Err(Error::Invalid("element of an array")),
         };
-        skip(input, &[field])?;
+        skip_fields(input, &[field])?;
     }
     Ok(Value::Unsupported(TypeName("array".to_owned())))
 }
@@ -145,6 +148,6 @@ fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
             5 => Text,
             _ => return Err(Error::Invalid("field of a module")),
         };
-        skip(input, &[field])?;
+        skip_fields(input, &[field])?;
     }
 }

@@ -69,7 +69,12 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// If the sink fails.
-    pub fn string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> io::Result<()> {
+    pub fn write_string(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expiry_ms: Option<i64>,
+    ) -> io::Result<()> {
         self.begin_record(code::TYPE_STRING, key, expiry_ms);
         push_string(&mut self.out, value);
         self.out.take_result()

@@ -8,7 +8,7 @@ use sunstar_kv as kv;
 use sunstar_raft::{self as raft, Configuration, EntryKind, MessageBody, Refusal, Standing};
 use sunstar_wal as wal;
 use sunstar_wire::client as wire_client;
-use sunstar_wire::client::{EXPECT_ABSENT, OperationKind};
+use sunstar_wire::client::{FLAG_EXPECT_ABSENT, OperationKind};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{
     AppendHead, Entries, HashMessage, MemoryMessage, PeerBatchBuilder, PeerBody, PeerMessage,
@@ -286,14 +286,16 @@ pub(crate) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<k
         OperationKind::Append => kv::Operation::Append { key, value },
         OperationKind::Delete => kv::Operation::Delete { key },
         OperationKind::CompareAndSet => {
-            let expected = (operation.flags & EXPECT_ABSENT == 0).then_some(operation.expected);
+            let expected =
+                (operation.flags & FLAG_EXPECT_ABSENT == 0).then_some(operation.expected);
             kv::Operation::CompareAndSet { key, expected, value }
         }
         OperationKind::Increment => {
             kv::Operation::Increment { key, delta: i64::from_le_bytes(value.try_into().ok()?) }
         }
         OperationKind::Compare => {
-            let expected = (operation.flags & EXPECT_ABSENT == 0).then_some(operation.expected);
+            let expected =
+                (operation.flags & FLAG_EXPECT_ABSENT == 0).then_some(operation.expected);
             kv::Operation::Compare { key, expected }
         }
         OperationKind::Call => kv::Operation::Call { slot: operation.slot()?, call: value },

@@ -95,7 +95,7 @@ pub use messages::users::UsersUpdate;
 pub use messages::whereabouts::GroupLocation;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
-pub use recovery::lost_quorum::{Offline, Survivor, VoterOverride};
+pub use recovery::lost_quorum::{OfflineCore, Survivor, VoterOverride};
 pub use recovery::outline::payload_budget;
 pub use state::catching_up::ReplayProgress;
 pub use state::clients::locality::Locality;

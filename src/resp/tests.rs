@@ -96,7 +96,7 @@ impl Harness {
                 .map(|door| door.parse().expect("valid"))
                 .to_vec(),
             proxies: false,
-            timeout: Micros::from_secs(5),
+            command_timeout: Micros::from_secs(5),
             seed: 1,
             started_at: Time(0),
             wall_offset: 1_000_000,

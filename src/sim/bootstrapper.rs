@@ -5,7 +5,7 @@ use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{AlignedBuf, Micros, NodeId, Time};
 use sunstar_peering::{Bootstrap, Cluster, NewCluster};
 use sunstar_reactor::map_bytes::decode_map;
-use sunstar_wire::frame::{Scanned, scan};
+use sunstar_wire::frame::{Scanned, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 use super::environment::Environment;
@@ -68,7 +68,7 @@ impl Bootstrapper {
         }
         let Some(socket) = self.sockets.get_mut(&wire) else { return out.close(wire, side) };
         socket.input.extend_from_slice(packet.bytes());
-        let reply = match scan(&socket.input, PEER_FRAME_BODY_MAX) {
+        let reply = match scan_frame(&socket.input, PEER_FRAME_BODY_MAX) {
             Ok(Scanned::Frame(frame)) if side == Side::Callee => {
                 self.bootstrap.handle_hello(out.now, PeerHello::parse(&frame).expect("a greeting"));
                 None

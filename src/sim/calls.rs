@@ -15,7 +15,7 @@ use sunstar_history::Operation;
 
 /// The purpose of a request that is not recorded in the checked history.
 #[derive(Clone, Debug)]
-pub(super) enum Purpose {
+pub(super) enum RequestPurpose {
     /// Requests a session token for exactly-once (`ONCE`) commands.
     OpenSession,
     /// Retries an exactly-once (`ONCE`) command, which must return this earlier reply.

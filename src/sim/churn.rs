@@ -25,7 +25,7 @@ impl World {
         let node = nodes[random.usize(0..nodes.len())];
         let operation = match fault {
             Fault::Transfer => GroupOperation::Transfer { node },
-            _ => change(random, &nodes, node),
+            _ => random_member_change(random, &nodes, node),
         };
         let Self { nodes, env, .. } = self;
         let host = nodes.get_mut(&asked).expect("a node of the cluster");
@@ -34,12 +34,16 @@ impl World {
         env.trace.log(env.now, || format!("{asked} is asked for {group}: {operation:?}"));
         let core = ShardMap::home_core(group, process.core_count());
         let input = Input::AdminGroup { ticket: REQUEST_ID_TAG, group, operation };
-        process.push(env, core, InboxItem::Input(input));
+        process.push_input(env, core, InboxItem::Input(input));
         self.fault_counts.increment(fault);
     }
 }
 
-fn change(random: &mut fastrand::Rng, nodes: &[NodeId], node: NodeId) -> GroupOperation {
+fn random_member_change(
+    random: &mut fastrand::Rng,
+    nodes: &[NodeId],
+    node: NodeId,
+) -> GroupOperation {
     match random.u32(0..10) {
         0 => GroupOperation::Add { node, learner: true },
         1 => GroupOperation::Promote { node },

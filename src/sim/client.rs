@@ -19,7 +19,7 @@ use sunstar_client::core::{Action, Core};
 use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
-use super::calls::{self, OnceRetry, Purpose, RedisCall, WatchTransaction};
+use super::calls::{self, OnceRetry, RedisCall, RequestPurpose, WatchTransaction};
 use super::probes::Probe;
 use super::trials::Status;
 use super::verdict::Failure;
@@ -38,7 +38,7 @@ pub(super) struct Client {
     /// The pending operations that were sent as Redis commands, by ticket.
     redis_operations: VecMap<u64, RedisCall>,
     /// Pending requests that are not recorded in the history, by ticket.
-    unrecorded_calls: VecMap<u64, Purpose>,
+    unrecorded_calls: VecMap<u64, RequestPurpose>,
     /// The exactly-once (`ONCE`) commands that are scheduled for a retry.
     retries: Vec<OnceRetry>,
     /// The `WATCH` transactions that are waiting to send their next request.
@@ -176,7 +176,7 @@ impl Client {
     }
 
     /// Submits a request that is not recorded in the history.
-    fn submit_unrecorded(&mut self, key: &[u8], call: &[u8], purpose: Purpose, now: Time) {
+    fn submit_unrecorded(&mut self, key: &[u8], call: &[u8], purpose: RequestPurpose, now: Time) {
         let ticket = self.submit_call(key, call, false, now);
         self.unrecorded_calls.insert(ticket, purpose);
     }
@@ -191,11 +191,13 @@ impl Client {
         now: Time,
     ) {
         let ticket = self.submit_call(key.as_bytes(), call, reads, now);
-        self.unrecorded_calls.insert(ticket, Purpose::LimitTest(number));
+        self.unrecorded_calls.insert(ticket, RequestPurpose::LimitTest(number));
     }
 
     pub(super) fn has_pending_trials(&self) -> bool {
-        self.unrecorded_calls.values().any(|purpose| matches!(purpose, Purpose::LimitTest(_)))
+        self.unrecorded_calls
+            .values()
+            .any(|purpose| matches!(purpose, RequestPurpose::LimitTest(_)))
     }
 
     pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, Status)> {
@@ -229,7 +231,7 @@ impl Client {
                 self.add_pending(ticket, watching.key, redis_call.operation.clone(), now);
                 self.redis_operations.insert(ticket, redis_call);
             } else {
-                self.unrecorded_calls.insert(ticket, Purpose::WatchRequest(watching));
+                self.unrecorded_calls.insert(ticket, RequestPurpose::WatchRequest(watching));
             }
         }
     }
@@ -242,7 +244,7 @@ impl Client {
         for retry in self.retries.extract_if(.., |retry| retry.due_at <= now).collect::<Vec<_>>() {
             if retry.is_reply_retained(self.next_sequence) {
                 let OnceRetry { key, call, first_reply, .. } = retry;
-                self.submit_unrecorded(&key, &call, Purpose::Retry(first_reply), now);
+                self.submit_unrecorded(&key, &call, RequestPurpose::Retry(first_reply), now);
             }
         }
     }
@@ -293,7 +295,7 @@ impl Client {
         let probe_request = self.probe.as_mut().and_then(|it| it.poll_request(world.now()));
         if let Some((key, call, reads)) = probe_request {
             let ticket = self.submit_call(&key, &call, reads, world.now());
-            self.unrecorded_calls.insert(ticket, Purpose::Probe);
+            self.unrecorded_calls.insert(ticket, RequestPurpose::Probe);
             self.drive_io(world, records)?;
         }
         if let Some(at) = self.deadline(workload) {
@@ -333,10 +335,10 @@ impl Client {
         if is_call && self.unrecorded_calls.len() < workload.outstanding_max {
             if self.session_token.is_none() {
                 let open = call_of(["SESSION", "OPEN"]);
-                self.submit_unrecorded(&key, &open, Purpose::OpenSession, now);
+                self.submit_unrecorded(&key, &open, RequestPurpose::OpenSession, now);
             }
             let call = calls::random_write(&key, &mut self.random);
-            self.submit_unrecorded(&key, &call, Purpose::RandomCommand, now);
+            self.submit_unrecorded(&key, &call, RequestPurpose::RandomCommand, now);
         }
         if is_call {
             self.submit_as_redis(key, operation, now);

@@ -127,7 +127,7 @@ impl World {
         let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
         let letter = InboxItem::Input(Input::Placement { ticket: 0, operation });
         let process = self.nodes.get_mut(&at).and_then(|node| node.process.as_mut());
-        process.expect("it runs").push(&mut self.env, CoreId(0), letter);
+        process.expect("it runs").push_input(&mut self.env, CoreId(0), letter);
     }
 
     /// Asserts that every core can redirect clients: it knows each group's leader, and considers that node up.

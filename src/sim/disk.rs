@@ -35,13 +35,13 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use contents::{SECTOR_BYTES, chunks};
+use contents::{SECTOR_BYTES, aligned_chunks};
 pub use damage::{FilePosition, WriteFault};
 use map::MapWriter;
 use segments::Segments;
 use snapshots::{SnapshotStep, SnapshotTask, Snapshots};
 pub use speed::DiskSpeed;
-pub use start::{OpenError, RecoveredDisk, Settings};
+pub use start::{OpenError, OpenSettings, RecoveredDisk};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
@@ -201,7 +201,7 @@ impl Disk {
         let took = self.speed.write(write.bytes.len(), unwritten, &mut self.random);
         let harm = self.core_mut(core).write_faults.pop_front();
         let due = self.bandwidth.enqueue(now, write.bytes.len()) + took;
-        self.schedule(due, core, Operation::Write(write, harm));
+        self.schedule_operation(due, core, Operation::Write(write, harm));
     }
 
     /// Starts reading part of a segment; `LogRead` follows.
@@ -215,7 +215,7 @@ impl Disk {
         assert!(end <= length, "{} is read up to {end}", read.segment);
         let took = self.speed.read_time(read.length, &mut self.random);
         let due = self.bandwidth.enqueue(now, read.length) + took;
-        self.schedule(due, core, Operation::Read(read));
+        self.schedule_operation(due, core, Operation::Read(read));
     }
 
     /// Starts creating a segment; `SegmentReady` or `SegmentFailed` follows.
@@ -223,14 +223,14 @@ impl Disk {
         let bytes = self.segment_bytes;
         if self.is_full {
             let took = self.speed.flush_time(&mut self.random);
-            return self.schedule(now + took, core, Operation::NoSpace(segment));
+            return self.schedule_operation(now + took, core, Operation::NoSpace(segment));
         }
         let files = self.core_mut(core);
         files.segments.create(&mut files.volume, segment, bytes);
         let hurried = files.segments.is_expedited(segment);
         let zeroes = if hurried { 0 } else { usize::try_from(bytes).expect("it fits memory") };
         let took = self.speed.create_time(zeroes, &mut self.random);
-        self.schedule(now + took, core, Operation::ZeroSegment(segment));
+        self.schedule_operation(now + took, core, Operation::ZeroSegment(segment));
     }
 
     /// Skips the rest of a new segment's zeroing, because the log is waiting for it.
@@ -242,7 +242,7 @@ impl Disk {
         if let Some((&key, _)) = found.next() {
             let took = self.speed.flush_time(&mut self.random);
             let (core, operation) = self.in_flight.remove(&key).expect("just found");
-            self.schedule(key.0.min(now + took), core, operation);
+            self.schedule_operation(key.0.min(now + took), core, operation);
         }
     }
 
@@ -301,7 +301,7 @@ impl Disk {
                 let files = self.core_mut(core);
                 files.segments.rename_to_final(&mut files.volume, segment);
                 let took = self.speed.flush_time(&mut self.random);
-                self.schedule(now + took, core, Operation::SyncName(segment));
+                self.schedule_operation(now + took, core, Operation::SyncName(segment));
                 None
             }
             Operation::SyncName(segment) => {
@@ -316,7 +316,7 @@ impl Disk {
         }
     }
 
-    fn schedule(&mut self, due: Time, core: CoreId, operation: Operation) {
+    fn schedule_operation(&mut self, due: Time, core: CoreId, operation: Operation) {
         self.operations_started += 1;
         self.in_flight.insert((due, self.operations_started), (core, operation));
     }
@@ -445,7 +445,7 @@ impl Disk {
     fn tear_write(&mut self, core: CoreId, write: &LogWrite) -> usize {
         let odds = self.random.u32(0..=100);
         let mut lost = 0;
-        for (at, sector) in chunks(write.offset, &write.bytes, SECTOR_BYTES) {
+        for (at, sector) in aligned_chunks(write.offset, &write.bytes, SECTOR_BYTES) {
             if self.random.u32(0..100) < odds {
                 lost += 1;
             } else {

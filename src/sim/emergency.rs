@@ -4,7 +4,9 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::limits::SESSIONS_MAX;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_placement::{META, ShardMap};
-use sunstar_reactor::{Effects, GroupOperation, Input, Offline, Reactor, Survivor, VoterOverride};
+use sunstar_reactor::{
+    Effects, GroupOperation, Input, OfflineCore, Reactor, Survivor, VoterOverride,
+};
 use sunstar_wire::client::encode_open_session;
 
 use super::disk::Output;
@@ -32,7 +34,10 @@ impl World {
         for &id in &nodes {
             self.kill(id);
             self.restart_in(CLUSTER_DOWNTIME, id);
-            logs.insert(id, self.open_offline(id).iter().flat_map(Offline::survivors).collect());
+            logs.insert(
+                id,
+                self.open_offline(id).iter().flat_map(OfflineCore::survivors).collect(),
+            );
         }
         let could_win = |own: &Survivor| {
             let replicas = logs.values().flatten().filter(|it| it.group == own.group);
@@ -120,7 +125,7 @@ impl World {
         }
     }
 
-    fn open_offline(&mut self, id: NodeId) -> Vec<Offline> {
+    fn open_offline(&mut self, id: NodeId) -> Vec<OfflineCore> {
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
         node.open_offline(&self.env, &self.shape).expect("its disk was not harmed")
     }

@@ -34,7 +34,7 @@ pub(super) struct Environment {
     /// The last time at which a gateway ran without ordering a pipeline's commands across slots.
     pub(super) pipelines_unordered_at: Time,
     /// The gateway settings, or `None` if the run has no Redis clients.
-    pub(super) gateways: Option<GatewayConfig>,
+    pub(super) gateway_config: Option<GatewayConfig>,
     /// Whether gateways send their longer requests in small chunks.
     pub(super) uses_small_chunks: bool,
     /// Whether to flip a bit in the next bytes that a native client sends.
@@ -60,7 +60,7 @@ impl Environment {
             random,
             version_max: ClusterVersion::NEWEST,
             pipelines_unordered_at: Time(0),
-            gateways: None,
+            gateway_config: None,
             uses_small_chunks: false,
             corrupt_next_send: false,
             processes_started: 0,
@@ -116,7 +116,7 @@ impl Environment {
         self.network.open(self.now, from, to, port)
     }
 
-    pub(super) fn post(&mut self, to: CoreAddress, letter: InboxItem) {
+    pub(super) fn send_to_core(&mut self, to: CoreAddress, letter: InboxItem) {
         self.schedule_in(self.cross_core_delay, Event::CoreMessage(to, Box::new(letter)));
     }
 }

@@ -319,7 +319,7 @@ impl World {
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let Some(process) = &mut node.process else { return };
         for core in (0..process.core_count()).map(CoreId) {
-            process.push(env, core, InboxItem::Input(Input::HandOverLeadership));
+            process.push_input(env, core, InboxItem::Input(Input::HandOverLeadership));
         }
         env.trace.log(env.now, || format!("{id} is to stop in {long}"));
         process.begin_shutdown();

@@ -22,7 +22,7 @@ use super::sockets::Role;
 use super::turn::IoContext;
 
 /// A placeholder address for both ends of every connection. The gateway only displays it.
-pub(super) const ADDRESS: SocketAddr =
+pub(super) const PLACEHOLDER_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), Port::Redis as u16);
 
 /// The size above which requests are split, in runs with small chunks. Scripts often exceed it; blocking waits never do.
@@ -34,7 +34,7 @@ const CHUNK_BYTES_MIN: usize = 64;
 pub(super) struct GatewayConfig {
     /// See [`Settings::proxies`].
     pub(super) forwards: bool,
-    /// See [`Settings::timeout`].
+    /// See [`Settings::command_timeout`].
     pub(super) timeout: Micros,
 }
 
@@ -52,9 +52,9 @@ impl GatewayConfig {
             core: core.0,
             smp,
             client_address: Port::Client.address(host),
-            listeners: vec![ADDRESS],
+            listeners: vec![PLACEHOLDER_ADDRESS],
             proxies: self.forwards,
-            timeout: self.timeout,
+            command_timeout: self.timeout,
             seed,
             started_at: now,
             wall_offset,
@@ -143,7 +143,10 @@ impl Process {
                 self.close(core, io, wire_of(connection));
             }
             Output::ToCore { core: to, message } => {
-                io.env.post(self.address(CoreId(to)), InboxItem::Gateway(core, Box::new(message)));
+                io.env.send_to_core(
+                    self.address(CoreId(to)),
+                    InboxItem::Gateway(core, Box::new(message)),
+                );
             }
             Output::PauseKeyRemoval { until } => {
                 self.core(core).step(io.now, Input::ClientsPaused { until });

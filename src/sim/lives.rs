@@ -132,7 +132,8 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         let small = Spec::small(HOST_COUNT, groups);
         let shape = Spec { cores, gathers_slots, is_supervised: true, lanes, ..small };
         let mut world = World::new(seed, shape);
-        world.env.gateways = Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(2) });
+        world.env.gateway_config =
+            Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(2) });
         world.nodes.values_mut().for_each(|node| node.membership = Membership::Newcomer);
         if observer.trace {
             world.begin_trace();

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
-use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
+use sunstar_placement::{DEFAULT_REPLICAS, NodeInfo, ShardMap};
 use sunstar_reactor::{
     AdminOutcome, GroupError, Input, MasterRequest, PlacementAnswer, PlacementOperation,
     PlacementView,
@@ -48,7 +48,7 @@ pub(super) struct MapAdmin {
     is_polling: bool,
     /// The slots that contain clients' keys.
     used_slots: Vec<Slot>,
-    changes: u64,
+    confirmed_changes: u64,
     /// The highest epoch in any response from the shard master.
     epoch: u64,
     random: fastrand::Rng,
@@ -72,7 +72,15 @@ enum AdminAction {
 impl MapAdmin {
     pub(super) fn new(random: fastrand::Rng) -> Self {
         let (tasks, used_slots) = Default::default();
-        Self { tasks, last_id: 0, is_polling: false, used_slots, changes: 0, epoch: 0, random }
+        Self {
+            tasks,
+            last_id: 0,
+            is_polling: false,
+            used_slots,
+            confirmed_changes: 0,
+            epoch: 0,
+            random,
+        }
     }
 
     /// Whether all tasks are finished, and no response has mentioned an epoch after `epoch`.
@@ -101,7 +109,7 @@ impl World {
 
     /// Returns the number of map changes that the shard master has confirmed.
     pub fn map_changes(&self) -> u64 {
-        self.map_admin.changes
+        self.map_admin.confirmed_changes
     }
 
     /// Returns how many times a slot has moved to another group.
@@ -148,7 +156,7 @@ impl World {
             let Some(process) = &mut node.process else { continue };
             let request = Box::new(report_of(process, now));
             let input = Input::AskMaster { ticket: REPORT_REQUEST_ID, request };
-            process.push(&mut self.env, CoreId(0), InboxItem::Input(input));
+            process.push_input(&mut self.env, CoreId(0), InboxItem::Input(input));
         }
         views
     }
@@ -210,7 +218,11 @@ impl World {
         let Some(process) = process else { return };
         env.trace.log(env.now, || format!("{asked} is asked for {operation:?}"));
         let ticket = REQUEST_ID_TAG | number;
-        process.push(env, CoreId(0), InboxItem::Input(Input::Placement { ticket, operation }));
+        process.push_input(
+            env,
+            CoreId(0),
+            InboxItem::Input(Input::Placement { ticket, operation }),
+        );
         map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
     }
 
@@ -238,7 +250,7 @@ impl World {
             }
             Ok(view) => {
                 self.map_admin.epoch = self.map_admin.epoch.max(view.epoch);
-                self.map_admin.changes += u64::from(fault.is_some());
+                self.map_admin.confirmed_changes += u64::from(fault.is_some());
                 self.env.trace.log(self.env.now, || format!("done: {operation:?}"));
                 if let Some(fault) = *fault {
                     self.fault_counts.increment(fault);
@@ -330,7 +342,7 @@ impl World {
                 let room = GROUPS_MAX.saturating_sub(map.groups.len()).min(2);
                 (room > 0).then(|| {
                     let groups = random.u32(1..=u32::try_from(room).expect("a few"));
-                    let leaders = u16::try_from(hosts.len().min(REPLICAS)).expect("a few");
+                    let leaders = u16::try_from(hosts.len().min(DEFAULT_REPLICAS)).expect("a few");
                     let lanes = if random.bool() { random.u16(1..=leaders) } else { 1 };
                     PlacementOperation::Join { groups, lanes }
                 })
@@ -349,7 +361,8 @@ impl World {
                 });
                 let random = self.fault_mix.rng_for(fault);
                 let node = random.choice(hosts.iter().copied())?;
-                (hosts.len() > REPLICAS && !busy).then_some(PlacementOperation::Drain { node })
+                (hosts.len() > DEFAULT_REPLICAS && !busy)
+                    .then_some(PlacementOperation::Drain { node })
             }
             other => unreachable!("{other} changes no map by itself"),
         }

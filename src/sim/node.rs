@@ -6,13 +6,13 @@ use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
 use sunstar_peering::{Accepted, FoundingConfig, Peering};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::encode_map;
-use sunstar_reactor::{AdminAnswer, Input, Offline, Reactor, ReactorConfig, RecoverError};
+use sunstar_reactor::{AdminAnswer, Input, OfflineCore, Reactor, ReactorConfig, RecoverError};
 use sunstar_wal::Superblock;
 
 use super::bootstrapper::Bootstrapper;
 use super::clock::NodeClock;
 use super::disk::{
-    Disk, DiskContents, DiskSpeed, OpenError, Output, PowerLossDamage, RecoveredDisk, Settings,
+    Disk, DiskContents, DiskSpeed, OpenError, OpenSettings, Output, PowerLossDamage, RecoveredDisk,
 };
 use super::environment::Environment;
 use super::event::{Event, Pid};
@@ -20,7 +20,7 @@ use super::hardware::{BandwidthLimit, InputMeter};
 use super::inbox::InboxItem;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
-use super::peers::stored;
+use super::peers::stored_incarnations;
 use super::process::{Core, Process};
 use super::shape::Spec;
 use super::turn::{IoContext, TurnOutcome};
@@ -132,10 +132,15 @@ impl Node {
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, shape, &map, &superblock);
-            let peering =
-                Peering::new(now, peering_settings(self, &config), map.clone(), stored(&self.disk));
-            let transport =
-                out.gateways.map(|gateways| gateways.open(&config, self.id, map.clone(), now));
+            let peering = Peering::new(
+                now,
+                peering_settings(self, &config),
+                map.clone(),
+                stored_incarnations(&self.disk),
+            );
+            let transport = out
+                .gateway_config
+                .map(|gateways| gateways.open(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(shape.limits);
             reactor.record_cpu_wait(shape.cpu_wait);
@@ -172,14 +177,17 @@ impl Node {
         &mut self,
         out: &Environment,
         shape: &Spec,
-    ) -> Result<Vec<Offline>, StartError> {
+    ) -> Result<Vec<OfflineCore>, StartError> {
         let RecoveredDisk { superblock, map, cores, .. } = self.open_disk(shape)?;
         let config = |core| self.config(CoreId(core), self.time(out), shape, &map, &superblock);
-        (0..).zip(cores).map(|(core, found)| Ok(Offline::recover(config(core), found)?)).collect()
+        (0..)
+            .zip(cores)
+            .map(|(core, found)| Ok(OfflineCore::recover(config(core), found)?))
+            .collect()
     }
 
     fn open_disk(&mut self, shape: &Spec) -> Result<RecoveredDisk, OpenError> {
-        let settings = Settings {
+        let settings = OpenSettings {
             cluster: self.identity.cluster,
             node: self.identity.node_id,
             map: &self.first_map,
@@ -281,7 +289,7 @@ impl Node {
     /// Whether this node has durably accepted `incarnation` as the replacement disk of `node`.
     pub(super) fn has_readmitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let known = |known: Accepted| known.incarnation == incarnation && known.generation > 0;
-        stored(&self.disk).known(node).is_some_and(known)
+        stored_incarnations(&self.disk).known(node).is_some_and(known)
     }
 
     /// Gives a stopped node the map with which it joins, or rejoins with a blank disk.
@@ -402,7 +410,7 @@ impl Node {
         item: InboxItem,
     ) {
         if let Some(process) = self.process_with_id(pid) {
-            process.push(out, core, item);
+            process.push_input(out, core, item);
         }
     }
 
@@ -429,7 +437,7 @@ impl Node {
                 return self.kill(out);
             }
             if let Some(process) = &mut self.process {
-                process.push(out, core, InboxItem::Disk(done));
+                process.push_input(out, core, InboxItem::Disk(done));
             }
         }
         schedule_disk(self.id, &self.disk, out);

@@ -33,7 +33,7 @@ impl Process {
                 Output::Broadcast(news) => {
                     out.trace.log(out.now, || format!("{me} announces {news:?}"));
                     for other in (0..self.core_count()).map(CoreId).filter(|&other| other != core) {
-                        out.post(self.address(other), InboxItem::PeerUpdate(news.clone()));
+                        out.send_to_core(self.address(other), InboxItem::PeerUpdate(news.clone()));
                     }
                 }
                 Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
@@ -71,7 +71,7 @@ impl Storage for Disk {
     }
 }
 
-pub(super) fn stored(disk: &Disk) -> Incarnations {
+pub(super) fn stored_incarnations(disk: &Disk) -> Incarnations {
     let bytes = disk.read_root_file(FileName::Peers).unwrap_or_default();
     let text = String::from_utf8(bytes).expect("written as text");
     Incarnations::parse(&text).expect("as it was written")

@@ -43,7 +43,7 @@ pub(super) struct Probe {
     workload_keys: Vec<Vec<u8>>,
     /// The key of the current check. It is never reused, since a request of unknown outcome may execute at any time.
     key: Vec<u8>,
-    step: Step,
+    step: ProbeStep,
     /// When the next request is due; `None` while one is in flight.
     due_at: Option<Time>,
     sent_at: Time,
@@ -52,7 +52,7 @@ pub(super) struct Probe {
 
 /// The probe's current or next request.
 #[derive(Clone, Debug)]
-enum Step {
+enum ProbeStep {
     /// A write that checks availability. Its deadline counts from `required_since`, when its slot had to be available.
     Write {
         required_since: Time,
@@ -90,7 +90,7 @@ impl Probe {
         world: &World,
         random: fastrand::Rng,
     ) -> Self {
-        let (key, step, now) = (Vec::new(), Step::CreateKey, world.now());
+        let (key, step, now) = (Vec::new(), ProbeStep::CreateKey, world.now());
         let mut probe =
             Self { guarantee, workload_keys, key, step, due_at: Some(now), sent_at: now, random };
         probe.step = probe.start_check(world);
@@ -108,36 +108,42 @@ impl Probe {
         let key = &self.key[..];
         let (set, delete) = (call_of([b"SET", key, b"v"]), call_of([b"DEL", key]));
         let call = match &self.step {
-            Step::Write { .. }
-            | Step::CreateKey
-            | Step::InterfereWithWatch { exists: true, changes_key: true, .. } => set,
-            Step::Set { ttl, .. } => {
+            ProbeStep::Write { .. }
+            | ProbeStep::CreateKey
+            | ProbeStep::InterfereWithWatch { exists: true, changes_key: true, .. } => set,
+            ProbeStep::Set { ttl, .. } => {
                 call_of([b"SET", key, b"v", b"PX", (ttl.0 / 1_000).to_string().as_bytes()])
             }
-            Step::Get { .. } => call_of([b"GET", key]),
-            Step::Watch { .. } => call_of([b"WATCH", key]),
-            Step::InterfereWithWatch { exists: false, changes_key: true, .. } => {
+            ProbeStep::Get { .. } => call_of([b"GET", key]),
+            ProbeStep::Watch { .. } => call_of([b"WATCH", key]),
+            ProbeStep::InterfereWithWatch { exists: false, changes_key: true, .. } => {
                 call_of([&b"EXEC"[..], b"0", &set, &delete])
             }
             // The key's value `v` already has bit 0 clear, so this `SETBIT` does not modify the watched key.
-            Step::InterfereWithWatch { exists: true, .. } => call_of([b"SETBIT", key, b"0", b"0"]),
-            Step::InterfereWithWatch { .. } => delete,
-            Step::Exec { version, .. } => call_of([b"EXEC", &b"1"[..], key, version, &delete]),
-            Step::SetExpiringKeys => {
+            ProbeStep::InterfereWithWatch { exists: true, .. } => {
+                call_of([b"SETBIT", key, b"0", b"0"])
+            }
+            ProbeStep::InterfereWithWatch { .. } => delete,
+            ProbeStep::Exec { version, .. } => call_of([b"EXEC", &b"1"[..], key, version, &delete]),
+            ProbeStep::SetExpiringKeys => {
                 let name = |number: usize| [key, number.to_string().as_bytes()].concat();
                 let sets = (0..EXPIRING_KEY_COUNT)
                     .map(|it| call_of([b"SET", &name(it)[..], b"", b"PX", b"1"]));
                 call_of([b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(sets))
             }
-            Step::CountKeys => call_of(["COUNTSLOT"]),
+            ProbeStep::CountKeys => call_of(["COUNTSLOT"]),
         };
-        Some((self.key.clone(), call, matches!(self.step, Step::Get { .. } | Step::CountKeys)))
+        Some((
+            self.key.clone(),
+            call,
+            matches!(self.step, ProbeStep::Get { .. } | ProbeStep::CountKeys),
+        ))
     }
 
     /// Fails if a write that must succeed is overdue.
     pub(super) fn check_overdue(&mut self, world: &World) -> Result<(), Violation> {
         let (slot, now) = (self.slot(), world.now());
-        let Step::Write { required_since } = &mut self.step else { return Ok(()) };
+        let ProbeStep::Write { required_since } = &mut self.step else { return Ok(()) };
         if !world.must_serve(slot) {
             *required_since = now;
         }
@@ -159,18 +165,18 @@ impl Probe {
         let now = world.now();
         let mut next_at = now + Micros(self.random.u64(1_000..600_000));
         self.step = match (self.step.clone(), reply) {
-            (step @ Step::Write { .. }, None) if world.must_serve(self.slot()) => step,
-            (Step::Write { .. }, _)
+            (step @ ProbeStep::Write { .. }, None) if world.must_serve(self.slot()) => step,
+            (ProbeStep::Write { .. }, _)
             | (_, None)
-            | (Step::Exec { key_changed: true, .. }, Some(Reply::Null))
-            | (Step::Exec { key_changed: false, .. }, Some(Reply::Array(_))) => {
+            | (ProbeStep::Exec { key_changed: true, .. }, Some(Reply::Null))
+            | (ProbeStep::Exec { key_changed: false, .. }, Some(Reply::Array(_))) => {
                 self.start_check(world)
             }
-            (Step::Set { ttl, prior_downtime }, Some(Reply::Simple(_))) => {
-                Step::Get { expiry_range: (self.sent_at + ttl, now + ttl), prior_downtime }
+            (ProbeStep::Set { ttl, prior_downtime }, Some(Reply::Simple(_))) => {
+                ProbeStep::Get { expiry_range: (self.sent_at + ttl, now + ttl), prior_downtime }
             }
             (
-                step @ Step::Get { expiry_range: (_, last), prior_downtime },
+                step @ ProbeStep::Get { expiry_range: (_, last), prior_downtime },
                 Some(Reply::Bulk(_)),
             ) => {
                 let moving = Micros(self.slot_downtime(world).0 - prior_downtime.0);
@@ -183,34 +189,36 @@ impl Probe {
                     next_at.min((now + Micros(30_000)).max(Time(last.0 - 2 * TTL_TOLERANCE.0)));
                 step
             }
-            (Step::Get { expiry_range: (first, _), .. }, Some(Reply::Null)) => {
+            (ProbeStep::Get { expiry_range: (first, _), .. }, Some(Reply::Null)) => {
                 if now + TTL_TOLERANCE < first {
                     return Err(self.violation("a key is gone before its time", first.since(now)));
                 }
                 self.start_check(world)
             }
-            (Step::CreateKey, Some(Reply::Simple(_))) => Step::Watch { exists: true },
-            (Step::Watch { exists }, Some(Reply::Array(signs))) => match &signs[..] {
-                [Reply::Bulk(version)] => Step::InterfereWithWatch {
+            (ProbeStep::CreateKey, Some(Reply::Simple(_))) => ProbeStep::Watch { exists: true },
+            (ProbeStep::Watch { exists }, Some(Reply::Array(signs))) => match &signs[..] {
+                [Reply::Bulk(version)] => ProbeStep::InterfereWithWatch {
                     exists,
                     version: version.clone(),
                     changes_key: self.random.bool(),
                 },
                 _ => return Err(self.violation("a watched key has no sign", signs)),
             },
-            (Step::InterfereWithWatch { version, changes_key, .. }, _) => {
-                Step::Exec { version, key_changed: changes_key }
+            (ProbeStep::InterfereWithWatch { version, changes_key, .. }, _) => {
+                ProbeStep::Exec { version, key_changed: changes_key }
             }
-            (Step::Exec { .. }, reply) => {
+            (ProbeStep::Exec { .. }, reply) => {
                 return Err(self.violation("a transaction misjudges its watched key", reply));
             }
-            (Step::SetExpiringKeys, Some(Reply::Array(_))) => {
+            (ProbeStep::SetExpiringKeys, Some(Reply::Array(_))) => {
                 next_at = now + CLEANUP_TIMEOUT;
-                Step::CountKeys
+                ProbeStep::CountKeys
             }
             // The cleanup check runs only once, before any fault.
-            (Step::CountKeys, Some(Reply::Integer(0))) => return Ok(()),
-            (Step::CountKeys, reply) => return Err(self.violation("expired keys pile up", reply)),
+            (ProbeStep::CountKeys, Some(Reply::Integer(0))) => return Ok(()),
+            (ProbeStep::CountKeys, reply) => {
+                return Err(self.violation("expired keys pile up", reply));
+            }
             (_, reply) => {
                 return Err(self.violation("a call has a reply that is none to it", reply));
             }
@@ -219,19 +227,19 @@ impl Probe {
         Ok(())
     }
 
-    fn start_check(&mut self, world: &World) -> Step {
+    fn start_check(&mut self, world: &World) -> ProbeStep {
         self.key = sibling_key(&self.workload_keys[self.random.usize(..self.workload_keys.len())]);
         self.key.extend_from_slice(format!("{:x}.", self.random.u64(..)).as_bytes());
         match self.guarantee {
-            Guarantee::Availability => Step::Write { required_since: world.now() },
+            Guarantee::Availability => ProbeStep::Write { required_since: world.now() },
             Guarantee::Ttl => {
                 let life_max = if self.random.bool() { 1_500 } else { 12_000 };
                 let ttl = Micros::from_millis(self.random.u64(1..life_max));
-                Step::Set { ttl, prior_downtime: self.slot_downtime(world) }
+                ProbeStep::Set { ttl, prior_downtime: self.slot_downtime(world) }
             }
-            Guarantee::Watch if self.random.bool() => Step::CreateKey,
-            Guarantee::Watch => Step::Watch { exists: false },
-            Guarantee::ExpiryCleanup => Step::SetExpiringKeys,
+            Guarantee::Watch if self.random.bool() => ProbeStep::CreateKey,
+            Guarantee::Watch => ProbeStep::Watch { exists: false },
+            Guarantee::ExpiryCleanup => ProbeStep::SetExpiringKeys,
         }
     }
 

@@ -115,7 +115,7 @@ impl Process {
     }
 
     /// Adds an item to a core's inbox, and wakes the core.
-    pub(super) fn push(&mut self, out: &mut Environment, core: CoreId, item: InboxItem) {
+    pub(super) fn push_input(&mut self, out: &mut Environment, core: CoreId, item: InboxItem) {
         self.core(core).inbox.push(item);
         self.wake(out, core);
     }
@@ -123,9 +123,9 @@ impl Process {
     /// Sends an item to every core: directly to core 0, and with the inter-core delay to the others.
     pub(super) fn broadcast(&mut self, out: &mut Environment, item: impl Fn() -> InboxItem) {
         for core in (1..self.core_count()).map(CoreId) {
-            out.post(self.address(core), item());
+            out.send_to_core(self.address(core), item());
         }
-        self.push(out, CoreId(0), item());
+        self.push_input(out, CoreId(0), item());
     }
 
     /// Schedules an event-loop turn of `core`, unless one is already scheduled.

@@ -34,7 +34,7 @@ pub(super) use bank::Bank;
 pub(super) use client::RedisClient;
 pub(super) use collections::CollectionClients;
 pub(super) use half_close::HalfCloseClients;
-pub(super) use observations::Results;
+pub(super) use observations::Observations;
 pub(super) use pipelines::PipelineChecker;
 pub(super) use request::is_refusal;
 pub(super) use samplers::Fuzzers;

@@ -106,6 +106,10 @@ impl World {
         let Some(process) = process else { return };
         let core = ShardMap::home_core(group, process.core_count());
         let ticket = REQUEST_ID_TAG | u64::from(group.0);
-        process.push(env, core, InboxItem::Input(Input::AdminGroup { ticket, group, operation }));
+        process.push_input(
+            env,
+            core,
+            InboxItem::Input(Input::AdminGroup { ticket, group, operation }),
+        );
     }
 }

@@ -32,13 +32,13 @@ use sunstar_history::Outcome;
 
 use self::spreading::LoadReporter;
 use self::supervision::StateReporter;
-use self::trials::{LimitTester, TAGS};
+use self::trials::{HASH_TAGS, LimitTester};
 use super::client::{Client, Records};
 use super::faults::{Fault, FaultCounts};
 use super::lasting_fault::{FaultKind, LastingFaultInjector};
 use super::plan::Plan;
 use super::redis::{
-    Bank, CollectionClients, Fuzzers, HalfCloseClients, PipelineChecker, RedisClient, Results,
+    Bank, CollectionClients, Fuzzers, HalfCloseClients, Observations, PipelineChecker, RedisClient,
     ScriptClient,
 };
 use super::verdict::{CommandCounts, Failure, Limits, Report};
@@ -113,7 +113,7 @@ struct Run<'a, 'b> {
     /// The mean pause of the bank workload's clients, during the phase in which only they are active.
     bank_pause_us: Option<u64>,
     tester: LimitTester,
-    observations: Results,
+    observations: Observations,
     /// The number of the next client. Zero is reserved for the run itself.
     next_client: u64,
     /// Whether clients generate commands, and ended clients are replaced.
@@ -147,10 +147,10 @@ const ELECTION_TIMEOUTS_MAX: u64 = 10;
 impl<'a, 'b> Run<'a, 'b> {
     fn new(seed: u64, plan: Plan, limits: &'a Limits, observer: &'a mut Monitor<'b>) -> Self {
         let mut world = World::new(seed, plan.shape.clone());
-        world.env.gateways = plan.gateway_config;
+        world.env.gateway_config = plan.gateway_config;
         world.env.commit_delays.ends_at = commit_delays_end(&plan, limits);
         world.track_slots(plan.workload.keys().chain(plan.redis_load.keys()).map(Slot::of_key));
-        world.track_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
+        world.track_slots(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
         }
@@ -178,7 +178,7 @@ impl<'a, 'b> Run<'a, 'b> {
             state_reporter: StateReporter::default(),
             bank_pause_us: None,
             tester: LimitTester::new(LIMIT_TEST_CLIENT, tester_random),
-            observations: Results::default(),
+            observations: Observations::default(),
             next_client: LIMIT_TEST_CLIENT + 1,
             is_load_on: false,
             records: Records::new(),

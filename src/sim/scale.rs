@@ -84,7 +84,8 @@ impl ScaleRun {
     /// Starts a cluster, and writes `keys` keys with values of `value_bytes`.
     pub fn new(seed: u64, shape: Spec, keys: u64, value_bytes: usize) -> Self {
         let mut world = World::new(seed, shape);
-        world.env.gateways = Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(4) });
+        world.env.gateway_config =
+            Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(4) });
         let load = LoadGenerator::new(&world, seed, keys, value_bytes);
         let mut scale = Self { world, load, next_report_at: Time(0) };
         scale.run_phase("the first start", |it| {

@@ -6,10 +6,10 @@ use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId, PeerCore};
 use sunstar_peering::{Ending, InboundLink, check_batch, check_request};
 use sunstar_reactor::Input;
-use sunstar_wire::frame::{Frame, Scanned, scan};
+use sunstar_wire::frame::{Frame, Scanned, scan_frame};
 
 use super::environment::{Environment, socket_id};
-use super::gateway::ADDRESS;
+use super::gateway::PLACEHOLDER_ADDRESS;
 use super::inbox::InboxItem;
 use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
@@ -59,7 +59,7 @@ impl Process {
         };
         self.sockets.insert(wire, Socket::new(Side::Callee, role, None));
         self.send(out, wire, Packet::Accepted);
-        self.push(out, core, InboxItem::Socket(wire));
+        self.push_input(out, core, InboxItem::Socket(wire));
     }
 
     pub(super) fn dial(
@@ -84,7 +84,7 @@ impl Process {
             Packet::Bytes(bytes) | Packet::Batch(bytes) => socket.input.extend_from_slice(bytes),
         }
         if let Some(core) = socket.core {
-            self.push(out, core, InboxItem::Readable(wire));
+            self.push_input(out, core, InboxItem::Readable(wire));
         }
         true
     }
@@ -102,7 +102,12 @@ impl Process {
                 self.send_bytes(io.env, wire, &reply);
             }
             Role::Redis => {
-                own.transport().gateway.on_connect(socket_id(wire), (ADDRESS, ADDRESS), 0, io.now);
+                own.transport().gateway.on_connect(
+                    socket_id(wire),
+                    (PLACEHOLDER_ADDRESS, PLACEHOLDER_ADDRESS),
+                    0,
+                    io.now,
+                );
             }
             Role::Forward(_) => unreachable!("it stays on the core that dialled"),
             Role::Peering => own.peering.handle_accept(io.now, wire),
@@ -167,7 +172,7 @@ impl Process {
             Role::Peering => own.peering.body_max(wire),
             Role::LinkIn(_) => PEER_FRAME_BODY_MAX,
         };
-        let scanned = scan(bytes, body_max).map_err(|_| Ending::UnexpectedFrame)?;
+        let scanned = scan_frame(bytes, body_max).map_err(|_| Ending::UnexpectedFrame)?;
         let Scanned::Frame(frame) = scanned else { return Ok(0) };
         match role {
             Role::Redis | Role::Forward(_) => unreachable!("handled above"),
@@ -214,7 +219,7 @@ impl Process {
     fn hand_over_socket(&mut self, out: &mut Environment, wire: WireId, to: CoreId, role: Role) {
         let socket = self.sockets.get_mut(&wire).expect("it was just admitted");
         (socket.core, socket.role) = (None, role);
-        out.post(self.address(to), InboxItem::Socket(wire));
+        out.send_to_core(self.address(to), InboxItem::Socket(wire));
     }
 
     /// Closes the clients that did not finish their handshake in time.

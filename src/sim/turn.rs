@@ -225,7 +225,10 @@ impl Process {
             }
             message => {
                 let place = self.address(to);
-                io.env.post(place, InboxItem::Input(Input::CoreMessage { from: core, message }));
+                io.env.send_to_core(
+                    place,
+                    InboxItem::Input(Input::CoreMessage { from: core, message }),
+                );
             }
         }
     }

@@ -18,7 +18,7 @@ use sunstar_reactor::{GroupMembers, GroupOperation};
 use super::fault_mix::DATA_LOSS_FAULTS;
 use super::faults::Fault;
 use super::node::UnmountedDisk;
-use super::peers::stored;
+use super::peers::stored_incarnations;
 use super::process::Process;
 use super::world::World;
 
@@ -140,7 +140,7 @@ impl World {
             let Some(members) = led.get(&info.id) else { return false };
             let counts = |&node: &NodeId| match members.incarnations.get(&node) {
                 Some(&named) => self.is_disk_accepted(node, named),
-                None => self.nodes.values().all(|it| stored(&it.disk).is_first(node)),
+                None => self.nodes.values().all(|it| stored_incarnations(&it.disk).is_first(node)),
             };
             let changes = !members.outgoing.is_empty() || !members.voters_next.is_empty();
             members.committed
@@ -158,7 +158,7 @@ impl World {
             processes.flat_map(Process::cores).map(|core| core.reactor.cluster_version());
         // A node that has never seen a peer would mistake the peer's blank disk for its original one.
         let knows_all = |id: &NodeId| {
-            let known = stored(&self.nodes[id].disk);
+            let known = stored_incarnations(&self.nodes[id].disk);
             self.members().into_iter().all(|other| other == *id || known.known(other).is_some())
         };
         self.repairs.no_disk_is_lost()
@@ -174,7 +174,8 @@ impl World {
     /// Whether no other node has stored a different incarnation for node `id`.
     fn is_disk_accepted(&self, id: NodeId, incarnation: Incarnation) -> bool {
         let others = self.members().into_iter().filter(|&other| other != id);
-        let mut known = others.filter_map(|other| stored(&self.nodes[&other].disk).known(id));
+        let mut known =
+            others.filter_map(|other| stored_incarnations(&self.nodes[&other].disk).known(id));
         known.all(|it| it.incarnation == incarnation)
     }
 

@@ -187,14 +187,20 @@ pub(super) struct CommandGenerator {
     /// The number of the next value or token; each is used once.
     next_value: u64,
     /// The value that this client last read or wrote for each key, which a compare-and-set then expects.
-    values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    known_values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The last known size of each list, in bytes.
     list_sizes: BTreeMap<Vec<u8>, i64>,
 }
 
 impl CommandGenerator {
     pub(super) fn new(client: u64, random: fastrand::Rng) -> Self {
-        Self { random, client, next_value: 0, values: BTreeMap::new(), list_sizes: BTreeMap::new() }
+        Self {
+            random,
+            client,
+            next_value: 0,
+            known_values: BTreeMap::new(),
+            list_sizes: BTreeMap::new(),
+        }
     }
 
     /// Generates the next command with its key, or several that form an atomic batch.
@@ -264,7 +270,7 @@ impl CommandGenerator {
             (Operation::Delete, _) => None,
             _ => return,
         };
-        self.values.insert(key.to_vec(), holds);
+        self.known_values.insert(key.to_vec(), holds);
     }
 
     fn random_write(&mut self, key: &[u8], family: KeyKind, value_max: usize) -> Operation {
@@ -296,7 +302,7 @@ impl CommandGenerator {
         match self.random.u32(0..10) {
             0 => None,
             1 => Some(b"never".to_vec()),
-            _ => self.values.get(key).cloned().flatten(),
+            _ => self.known_values.get(key).cloned().flatten(),
         }
     }
 

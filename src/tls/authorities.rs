@@ -43,7 +43,7 @@ pub(crate) struct TrustedCert {
     pub(crate) is_authority: bool,
     /// The chains from this certificate up to one whose issuer is not trusted, as indexes into `Authorities::trusted`.
     /// Renewed and cross-signed issuers yield several. Set by [`Authorities::new`].
-    chains: Vec<Vec<usize>>,
+    issuer_chains: Vec<Vec<usize>>,
 }
 
 impl TrustedCert {
@@ -52,7 +52,7 @@ impl TrustedCert {
         let is_authority = Certificate::parse(&der).map(|it| it.is_ca());
         let (anchor, is_authority) =
             anchor.zip(is_authority).ok_or(CertificateError::BadEncoding)?;
-        Ok(Self { der, anchor, is_authority, chains: Vec::new() })
+        Ok(Self { der, anchor, is_authority, issuer_chains: Vec::new() })
     }
 
     pub(crate) fn certificate(&self) -> Certificate<'_> {
@@ -74,7 +74,7 @@ impl Authorities {
         let issuers = issuers_among(&all);
         let found: Vec<_> = (0..all.len()).map(|it| find_chains(it, &all, &issuers)).collect();
         for (one, lineages) in trusted.iter_mut().zip(found) {
-            one.chains = lineages;
+            one.issuer_chains = lineages;
         }
         Self { trusted }
     }
@@ -112,7 +112,7 @@ impl Authorities {
     /// that would bypass the constraints.
     pub(crate) fn find_pinned(&self, leaf: &Leaf<'_>) -> Option<&TrustedCert> {
         self.find(leaf).filter(|own| {
-            let is_bound = self.chains(own).flatten().any(|it| it.constraints().is_some());
+            let is_bound = self.issuer_chains(own).flatten().any(|it| it.constraints().is_some());
             !(own.is_authority && is_bound) && own.anchor.name_constraints.is_none()
         })
     }
@@ -132,7 +132,7 @@ impl Authorities {
         }
         let repeated = usize::from(sent.is_empty() && *end.der == *leaf.der);
         let mut refusals = Vec::new();
-        for lineage in self.chains(end) {
+        for lineage in self.issuer_chains(end) {
             match path::validate_chain(&[&start, &lineage[repeated..]].concat(), purpose, now) {
                 Ok(until) => return Ok(until),
                 Err(error) => refusals.push(error),
@@ -141,8 +141,13 @@ impl Authorities {
         Err(most_relevant_error(refusals.into_iter()))
     }
 
-    pub(crate) fn chains(&self, of: &TrustedCert) -> impl Iterator<Item = Vec<Certificate<'_>>> {
-        of.chains.iter().map(|all| all.iter().map(|&it| self.trusted[it].certificate()).collect())
+    pub(crate) fn issuer_chains(
+        &self,
+        of: &TrustedCert,
+    ) -> impl Iterator<Item = Vec<Certificate<'_>>> {
+        of.issuer_chains
+            .iter()
+            .map(|all| all.iter().map(|&it| self.trusted[it].certificate()).collect())
     }
 
     pub(crate) fn subjects(&self) -> Vec<DistinguishedName> {

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, ClientConnection};
 use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
 use crate::error::{TlsError, handshake_error};
-use crate::pem::{identity, load_ca_file};
+use crate::pem::{load_ca_file, load_certified_key};
 use crate::trust::{Mode, Verifier};
 use crate::tunnel::Tunnel;
 
@@ -51,7 +51,11 @@ impl ClientTls {
     }
 
     fn with_trust(trust: Arc<Verifier>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Ok(config(trust, own.map(|(chain, key)| identity(chain, key)).transpose()?).into())
+        Ok(build_client_config(
+            trust,
+            own.map(|(chain, key)| load_certified_key(chain, key)).transpose()?,
+        )
+        .into())
     }
 
     /// Begins a session with the server at `address` (`host:port`), whose certificate must name that host.
@@ -77,7 +81,10 @@ impl fmt::Debug for ClientTls {
     }
 }
 
-pub(crate) fn config(trust: Arc<Verifier>, own: Option<Arc<CertifiedKey>>) -> ClientConfig {
+pub(crate) fn build_client_config(
+    trust: Arc<Verifier>,
+    own: Option<Arc<CertifiedKey>>,
+) -> ClientConfig {
     let builder =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("ring has both versions");

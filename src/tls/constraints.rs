@@ -11,7 +11,11 @@ use crate::elements::{
 use crate::names::{attribute_values, canonical_name, decode_string};
 
 /// Returns whether all of a certificate's names satisfy `constraints`. Unparsable or incomparable names fail.
-pub(crate) fn permits(constraints: &[u8], certificate: &Certificate<'_>, is_leaf: bool) -> bool {
+pub(crate) fn permits_certificate(
+    constraints: &[u8],
+    certificate: &Certificate<'_>,
+    is_leaf: bool,
+) -> bool {
     names_of(certificate, is_leaf).and_then(|names| permits_names(constraints, &names))
         == Some(true)
 }

@@ -18,7 +18,7 @@ use crate::client::{self, ClientTls, server_name};
 use crate::crypto::provider;
 use crate::error::{CertError, TlsError, is_wrong_purpose};
 use crate::leaf::Leaf;
-use crate::pem::{identity, load_ca_file, trusted_certs};
+use crate::pem::{load_ca_file, load_certified_key, trusted_certs};
 use crate::powers::Purpose;
 use crate::review::CertDiagnostics;
 use crate::trust::{Mode, Verifier};
@@ -88,9 +88,9 @@ impl NodeTls {
     /// # Errors
     /// If a file cannot be used, or others would refuse a certificate.
     pub fn load(files: &NodeFiles, audience: &CertRequirements) -> Result<Self, TlsError> {
-        let public = identity(&files.certificate, &files.key)?;
+        let public = load_certified_key(&files.certificate, &files.key)?;
         let (own, own_path) = match &files.peer_identity {
-            Some((certificate, key)) => (identity(certificate, key)?, certificate),
+            Some((certificate, key)) => (load_certified_key(certificate, key)?, certificate),
             None => (public.clone(), &files.certificate),
         };
         let of_nodes = load_ca_file(&files.ca)?;
@@ -121,7 +121,7 @@ impl NodeTls {
         };
         let nodes =
             Verifier::new(of_nodes, if is_lenient { Mode::LenientNode } else { Mode::PeerNode });
-        let mut outgoing = client::config(nodes.clone(), Some(own.clone()));
+        let mut outgoing = client::build_client_config(nodes.clone(), Some(own.clone()));
         // Also offer HTTP, because a proxy in front of an admin port rejects clients with no common ALPN protocol.
         outgoing.alpn_protocols = vec![NODE_ALPN.to_vec(), b"http/1.1".to_vec()];
         let peer_resolver = Resolver { node_cert: own.clone(), public_cert: own.clone() };

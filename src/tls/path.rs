@@ -98,6 +98,7 @@ fn check_issued_certs(
     }
     let Some(allowed) = authority.constraints() else { return Ok(()) };
     let mut bound = leaves.iter().map(|it| (it, true)).chain(between().map(|it| (it, false)));
-    let beyond = bound.find(|(it, is_leaf)| !constraints::permits(allowed, it, *is_leaf));
+    let beyond =
+        bound.find(|(it, is_leaf)| !constraints::permits_certificate(allowed, it, *is_leaf));
     beyond.map_or(Ok(()), |(it, _)| Err(IssuerDefect::NameConstraint(display_name(it.subject()))))
 }

@@ -21,7 +21,7 @@ use crate::leaf::Leaf;
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Loads a certificate chain, leaf first, and its private key. The two paths may name the same file.
-pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
+pub(crate) fn load_certified_key(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
     let certificates = load_certificates(chain)?;
     let secret = PrivateKeyDer::from_pem_slice(&read_pem_file(key)?).map_err(|_| {
         let cause = "it holds no unencrypted private key in PEM: convert it with \

@@ -35,7 +35,7 @@ impl CertDiagnostics {
         for listed in all.trusted[..count].iter().filter(|it| it.is_authority) {
             let name = display_name(listed.certificate().subject());
             let (mut good, mut flaw) = (Vec::new(), None);
-            for lineage in same_identity_certs(all, listed).flat_map(|it| all.chains(it)) {
+            for lineage in same_identity_certs(all, listed).flat_map(|it| all.issuer_chains(it)) {
                 match check_authorities(&lineage, 0, now) {
                     Ok(_) => good.push(lineage),
                     Err(unfit) => flaw = Some(unfit.to_string()),

@@ -18,7 +18,7 @@ use super::*;
 mod chains;
 mod forms;
 
-fn load(certificate: &Path, key: &Path, ca: &Authority) -> Result<NodeTls, TlsError> {
+fn load_node_tls(certificate: &Path, key: &Path, ca: &Authority) -> Result<NodeTls, TlsError> {
     let files = NodeFiles {
         certificate: certificate.into(),
         key: key.into(),
@@ -61,7 +61,7 @@ fn invalid_node_certificates_fail_to_load() {
     let directory = tempfile::tempdir().unwrap();
     let [ca, other] = ["ca", "other"].map(|name| Authority::new(directory.path(), name));
     let good = ca.issue("good", HOSTS);
-    assert_eq!(load(&good, &good, &ca).unwrap().expires_at, 4_102_444_800);
+    assert_eq!(load_node_tls(&good, &good, &ca).unwrap().expires_at, 4_102_444_800);
     for (file, cause) in [
         (ca.issue_until("old", HOSTS, 2001), "expired"),
         (ca.issue("elsewhere", &["a.example"]), "not valid for name \"::1\""),
@@ -71,10 +71,10 @@ fn invalid_node_certificates_fail_to_load() {
         ("/dev/zero".into(), "more than"),
         ("/dev/null".into(), "no certificate"),
     ] {
-        let error = load(&file, &file, &ca).unwrap_err();
+        let error = load_node_tls(&file, &file, &ca).unwrap_err();
         assert!(error.path == file && error.cause.contains(cause), "{error}");
     }
-    let error = load(&good, &ca.issue("second", HOSTS), &ca).unwrap_err();
+    let error = load_node_tls(&good, &ca.issue("second", HOSTS), &ca).unwrap_err();
     assert!(error.cause.contains("does not match"));
 }
 
@@ -84,14 +84,14 @@ fn pem_files_with_bom_or_indentation_are_read() {
     let text = format!("\u{feff}{}", fs::read_to_string(&file).unwrap().replace('\n', " \r\n  "));
     for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
         fs::write(&file, bytes).unwrap();
-        load(&file, &file, &ca).unwrap();
+        load_node_tls(&file, &file, &ca).unwrap();
     }
 }
 
 #[test]
 fn nodes_verify_each_other() {
     let (_directory, ca, file) = issue_node_cert();
-    let node = load(&file, &file, &ca).unwrap();
+    let node = load_node_tls(&file, &file, &ca).unwrap();
     let (mut server, message) = (node.accept_node(), vec![7; 100_000]);
     let client = node.connector.connect("a.example:1").unwrap();
     assert_eq!(send_fragmented(client, &mut server, &message).unwrap(), message);
@@ -138,7 +138,9 @@ fn tunnel_pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(pem::identity(&file, &file).unwrap())));
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(
+            pem::load_certified_key(&file, &file).unwrap(),
+        )));
     let mut client = ClientTls::from(client).connect("a.example:1").unwrap();
     let mut server = Tunnel::new(ServerConnection::new(Arc::new(server)).unwrap().into());
     for content in [&b""[..], b"", b"x"] {

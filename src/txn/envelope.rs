@@ -25,7 +25,7 @@ use sunstar_base::sources::SOURCES;
 use crate::dating::StepParams;
 use crate::encoding::{take_argument, take_slot, take_word};
 use crate::guests::SERVE_COMMAND;
-use crate::locks::{LOCKS, LockOp};
+use crate::locks::{LOCKS_COMMAND, LockOp};
 use crate::reads::TRACK_READS_PREFIX;
 use crate::step::{CROSS, EACH, GROUPED, RUNS, Step};
 use crate::transaction::Transaction;
@@ -73,7 +73,7 @@ pub enum StepCall<'a> {
     /// [`Step::Peek`]: runs the wrapped read, and also returns a version stamp of its keys.
     Read(CallArgs<'a>),
     /// [`Step::Stamp`]: returns only the version stamp of the wrapped read's keys.
-    Version(CallArgs<'a>),
+    ReadVersion(CallArgs<'a>),
     /// [`Step::Age`]: runs the wrapped read, and also returns the log index of its keys' last possible change.
     ReadAge(CallArgs<'a>),
     /// [`Step::Past`]: reads many slots after earlier pipeline locks are released.
@@ -97,7 +97,7 @@ pub enum StepCall<'a> {
     /// [`Step::Try`] or [`Step::TryHolding`]: attempts to execute the transaction at its primary slot.
     Try {
         /// The ID and parameters of the transaction that this step belongs to.
-        header: Header,
+        header: StepHeader,
         /// Whether the primary slot locks its own keys if other slots still have to be prepared.
         locks_primary: bool,
         /// The prepare results of the other slots, each encoded as an argument.
@@ -109,15 +109,15 @@ pub enum StepCall<'a> {
         call: CallArgs<'a>,
     },
     /// [`Step::Hold`]: prepares the given requests, each encoded as an argument.
-    Stage(Header, &'a [u8], SlotExtent),
+    Stage(StepHeader, &'a [u8], SlotExtent),
     /// [`Step::Ask`]: reads keys for a trial run at the gateway.
-    TrialRead(Header, &'a [u8], SlotExtent),
+    TrialRead(StepHeader, &'a [u8], SlotExtent),
     /// [`Step::Prepare`]: locks and validates the keys of a trial run at the gateway.
-    Prepare(Header, &'a [u8], SlotExtent),
+    Prepare(StepHeader, &'a [u8], SlotExtent),
     /// [`Step::Commit`]: validates and commits a trial run at the primary slot.
     Commit {
         /// The ID and parameters of the transaction that this step belongs to.
-        header: Header,
+        header: StepHeader,
         /// The other slots that have writes, encoded.
         written: &'a [u8],
         /// The calls that the primary slot runs after its writes, each as an argument.
@@ -141,7 +141,7 @@ pub enum StepCall<'a> {
 
 /// The header of a transaction step, which identifies the transaction and carries its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct StepHeader {
     /// The attempt that the step belongs to.
     pub transaction: Transaction,
     /// The lock queue ticket and the timestamp. Absent before cluster version 5.
@@ -215,7 +215,7 @@ impl<'a> Envelope<'a> {
     pub fn read(args: CallArgs<'a>) -> Option<Self> {
         Some(match args {
             [CROSS, rest @ ..] => Self::Step(StepCall::read(rest)),
-            [LOCKS, rest @ ..] => Self::Locks(LockCall::read(rest)),
+            [LOCKS_COMMAND, rest @ ..] => Self::Locks(LockCall::read(rest)),
             [RUNS, firsts, call @ ..] if !call.is_empty() => Self::WholeKeyspace(firsts, call),
             [EACH, calls @ ..] => Self::SharedCalls(calls),
             [TRACK_READS_PREFIX, call @ ..] if !call.is_empty() => Self::TrackReads(call),
@@ -255,7 +255,7 @@ impl<'a> StepCall<'a> {
     fn read_grouped(args: CallArgs<'a>) -> Option<Self> {
         let [GROUPED, name, header, rest @ ..] = args else { return None };
         let (step, header) =
-            (Step::named(name)?, Header { is_grouped: true, ..Header::read(header)? });
+            (Step::named(name)?, StepHeader { is_grouped: true, ..StepHeader::read(header)? });
         match (step, rest) {
             (Step::Try | Step::TryHolding, [votes, delegates, call @ ..]) if !call.is_empty() => {
                 let locks_primary = step == Step::TryHolding;
@@ -269,7 +269,7 @@ impl<'a> StepCall<'a> {
     }
 
     /// Returns the transaction header of a step that may lock keys.
-    pub const fn header(&self) -> Option<&Header> {
+    pub const fn header(&self) -> Option<&StepHeader> {
         match self {
             Self::Try { header, .. }
             | Self::Stage(header, ..)
@@ -284,18 +284,18 @@ impl<'a> StepCall<'a> {
         Some(match (step, rest) {
             (Step::Local, _) => Self::RunIfLocal(args),
             (Step::Peek, _) => Self::Read(args),
-            (Step::Stamp, _) => Self::Version(args),
+            (Step::Stamp, _) => Self::ReadVersion(args),
             (Step::Age, _) => Self::ReadAge(args),
             (Step::Past, []) => Self::ReadAfter { awaited_locks: None, call: args },
             (Step::Past, call) => Self::ReadAfter { awaited_locks: Some(first), call },
             (Step::Within, call @ [_, ..]) => Self::UnderLock { nonce: to_u64(first), call },
             (Step::Release, []) => Self::UnlockPipeline(to_u64(first)?),
             (Step::Claim, [keys]) => Self::LockPipeline(to_u64(first)?, keys),
-            _ => Self::read_transaction_step(step, Header::read(first)?, rest)?,
+            _ => Self::read_transaction_step(step, StepHeader::read(first)?, rest)?,
         })
     }
 
-    fn read_transaction_step(step: Step, header: Header, args: CallArgs<'a>) -> Option<Self> {
+    fn read_transaction_step(step: Step, header: StepHeader, args: CallArgs<'a>) -> Option<Self> {
         Some(match (step, args) {
             (Step::Try | Step::TryHolding, [votes, call @ ..]) if !call.is_empty() => {
                 let locks_primary = step == Step::TryHolding;
@@ -320,7 +320,7 @@ impl<'a> StepCall<'a> {
     }
 }
 
-impl Header {
+impl StepHeader {
     fn read(mut bytes: &[u8]) -> Option<Self> {
         let transaction = Transaction::take(&mut bytes)?;
         Some(Self { transaction, terms: StepParams::take(&mut bytes), is_grouped: false })
@@ -395,13 +395,13 @@ pub fn strip_local_prefix(call: &[u8]) -> Option<&[u8]> {
 /// Whether an encoded call is a read that [needs no proof](StepParams::is_provisional) that its replica is up to date.
 pub fn is_provisional_read(call: &[u8]) -> bool {
     let Some((Step::Ask, mut rest)) = Step::split(call) else { return false };
-    let terms = take_argument(&mut rest).and_then(Header::read).and_then(|it| it.terms);
+    let terms = take_argument(&mut rest).and_then(StepHeader::read).and_then(|it| it.terms);
     terms.is_some_and(|it| it.is_provisional)
 }
 
 /// Returns the waiter ID argument of any `BLOCK` or `LOCKS` call.
 pub const fn waiter_id<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
-    if let [b"BLOCK" | LOCKS, _, id, ..] = *args { Some(id) } else { None }
+    if let [b"BLOCK" | LOCKS_COMMAND, _, id, ..] = *args { Some(id) } else { None }
 }
 
 /// Returns the call inside a `ONCE` envelope, or `args` if there is no such envelope.

@@ -14,7 +14,7 @@ pub const FIRST_WAITER: &[u8] = b"+FIRST ";
 
 /// The prefix of the notice that invites a blocked client to join a transaction: a key has an element for it, but is
 /// reserved for an earlier client. The key's position follows, in decimal.
-pub const INVITED: &[u8] = b"+INVITED ";
+pub const INVITED_PREFIX: &[u8] = b"+INVITED ";
 
 /// The `BLOCK` step by which a client joins another's transaction. A [`JoinRequest`] lies between its ID and command.
 pub const JOIN_STEP: &[u8] = b"JOIN";

@@ -11,7 +11,7 @@ use crate::encoding::{bytes_of, slots_of};
 /// Maps each slot of a transaction to the slot that represents its group. The primary slot represents its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keepers {
-    primary: Slot,
+    primary_slot: Slot,
     /// Sorted pairs of a slot and the slot that represents its group.
     by_slot: Vec<[Slot; 2]>,
     /// The representative slot of each group, by group number. Only the coordinator fills this in.
@@ -23,8 +23,12 @@ impl Keepers {
     pub(crate) const SLOTS_MAX: usize = 2_048;
 
     /// Creates a mapping that contains only the `primary` slot, which belongs to `group`.
-    pub fn new(primary: Slot, group: u32) -> Self {
-        Self { primary, by_slot: vec![[primary; 2]], groups: BTreeMap::from([(group, primary)]) }
+    pub fn new(primary_slot: Slot, group: u32) -> Self {
+        Self {
+            primary_slot,
+            by_slot: vec![[primary_slot; 2]],
+            groups: BTreeMap::from([(group, primary_slot)]),
+        }
     }
 
     /// Adds a slot of `group` and returns its representative, which never changes, as it may hold the slot's locks.
@@ -41,7 +45,7 @@ impl Keepers {
 
     /// Returns the transaction's primary slot.
     pub const fn primary(&self) -> Slot {
-        self.primary
+        self.primary_slot
     }
 
     /// Returns the slot that represents the group of `slot`, or `None` if `slot` is not part of the transaction.
@@ -60,11 +64,11 @@ impl Keepers {
     }
 
     /// Decodes the mapping that [`Self::to_bytes`] encoded. Returns `None` unless the slots are in ascending order.
-    pub fn read(bytes: &[u8], primary: Slot) -> Option<Self> {
+    pub fn read(bytes: &[u8], primary_slot: Slot) -> Option<Self> {
         let all = slots_of(bytes)?;
         let (slots, []) = all.as_chunks() else { return None };
         let ascends = slots.is_sorted_by(|a: &[Slot; 2], b| a[0] < b[0]);
-        ascends.then(|| Self { primary, by_slot: slots.to_vec(), groups: BTreeMap::new() })
+        ascends.then(|| Self { primary_slot, by_slot: slots.to_vec(), groups: BTreeMap::new() })
     }
 }
 

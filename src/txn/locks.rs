@@ -3,7 +3,7 @@
 use sunstar_base::call::call_of;
 
 /// The first argument of every call to the lock table.
-pub const LOCKS: &[u8] = b"LOCKS";
+pub const LOCKS_COMMAND: &[u8] = b"LOCKS";
 
 /// The reply to a client that has reached the front of the lock queue.
 pub const FREE: &[u8] = b"+FREE\r\n";
@@ -54,7 +54,7 @@ impl LockOp {
 
     /// Encodes a `LOCKS` call of this operation with `args`.
     pub fn encode(self, args: &[&[u8]]) -> Vec<u8> {
-        call_of([LOCKS, OP_NAMES[self as usize].1].iter().chain(args))
+        call_of([LOCKS_COMMAND, OP_NAMES[self as usize].1].iter().chain(args))
     }
 }
 

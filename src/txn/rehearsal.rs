@@ -30,14 +30,14 @@ pub enum Cue {
     /// Yield to the event loop, then resume the trial run.
     Pause,
     /// Commit the finished trial run's plan. The run is resumed only if a key has changed.
-    Commit(Plan),
+    Commit(CommitPlan),
     /// The trial run was read-only and has its reply, so there is nothing to commit.
     Done,
 }
 
 /// The reads to validate and the writes to commit after a trial run at the gateway.
 #[derive(Debug)]
-pub struct Plan {
+pub struct CommitPlan {
     /// The `PREPARE` payload for each slot. The slots that the trial run wrote come first.
     pub parts: SlotPayloads,
     /// The slots that the trial run wrote.

@@ -64,19 +64,22 @@ mod tests {
         Slot::new(number).unwrap()
     }
 
-    fn bounds(ranges: &SlotRanges) -> Vec<(u16, u16)> {
+    fn range_bounds(ranges: &SlotRanges) -> Vec<(u16, u16)> {
         ranges.firsts().map(|first| (first.number(), ranges.last_of(first).number())).collect()
     }
 
     #[test]
     fn the_primary_is_a_range_of_its_own_and_a_cut_changes_only_one_range() {
         let mut ranges = SlotRanges::new([slot(200)], slot(7));
-        assert_eq!(bounds(&ranges), [(0, 6), (7, 7), (8, 199), (200, 16_383)]);
+        assert_eq!(range_bounds(&ranges), [(0, 6), (7, 7), (8, 199), (200, 16_383)]);
         assert_eq!(ranges.first_of(slot(199)), slot(8));
         ranges.cut(slot(100));
         let expected = [(8, 99), (100, 115), (116, 163), (164, 199), (200, 16_383)];
-        assert_eq!(bounds(&ranges)[2..], expected);
+        assert_eq!(range_bounds(&ranges)[2..], expected);
         assert_eq!(SlotRanges::read(&ranges.to_bytes(), slot(7)), Some(ranges));
-        assert_eq!(bounds(&SlotRanges::new([], slot(16_383))), [(0, 16_382), (16_383, 16_383)]);
+        assert_eq!(
+            range_bounds(&SlotRanges::new([], slot(16_383))),
+            [(0, 16_382), (16_383, 16_383)]
+        );
     }
 }

@@ -5,7 +5,7 @@ use sunstar_base::sources;
 
 use crate::dating::StepParams;
 use crate::encoding::take_argument;
-use crate::locks::LOCKS;
+use crate::locks::LOCKS_COMMAND;
 use crate::transaction::Transaction;
 
 /// The first argument of every step.
@@ -141,7 +141,7 @@ impl Step {
     /// Returns whether a call may overtake commands that wait for a lock in its slot, as lock-releasing steps must.
     pub fn passes_holds(call: &[u8]) -> bool {
         let call = sources::split(call).map_or(call, |(_, rest)| rest);
-        if take_argument(&mut &*call) == Some(LOCKS) {
+        if take_argument(&mut &*call) == Some(LOCKS_COMMAND) {
             return true;
         }
         Self::split(call).is_some_and(|(step, _)| {

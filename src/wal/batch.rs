@@ -36,7 +36,11 @@ pub(super) fn encoded_len(records: &[GroupRecord]) -> usize {
 /// Appends `records` as one batch to `out`. Returns the header checksum, which the next batch carries.
 ///
 /// `out` must hold whole blocks, and have capacity reserved for the batch.
-pub(super) fn encode(out: &mut Vec<u8>, header: &BatchHeader, records: &[GroupRecord]) -> u32 {
+pub(super) fn encode_batch(
+    out: &mut Vec<u8>,
+    header: &BatchHeader,
+    records: &[GroupRecord],
+) -> u32 {
     assert!(out.len().is_multiple_of(BLOCK), "a batch begins a block, not at {}", out.len());
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);

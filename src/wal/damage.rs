@@ -86,7 +86,7 @@ pub(super) fn is_batch_damaged(bytes: &[u8], salt: u64, number: BatchNumber, cha
 
 fn is_header_damaged(bytes: &[u8]) -> bool {
     let table_end = batch::peek_table_end(bytes);
-    if table_end <= SECTOR {
+    if table_end <= SECTOR_BYTES {
         return true;
     }
     let right = |bytes: &[u8]| batch::header_is_intact(bytes);
@@ -120,7 +120,7 @@ pub(super) fn differs_by_one_byte(bytes: &[u8], expected: u32) -> bool {
 }
 
 /// The number of bytes that a disk writes atomically.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
 /// How one byte changes the register of CRC32C (RFC 3720, B.4: reflected, polynomial 0x1EDC6F41).
 const CRC_TABLE: [u32; 256] = crc_table();
@@ -170,7 +170,10 @@ mod tests {
             let at = random.usize(..bytes.len());
             bytes[at] ^= random.u8(1..);
             assert!(differs_by_one_byte(&bytes, crc), "byte {at} of {}", bytes.len());
-            bytes[at..].iter_mut().take(SECTOR).for_each(|byte| *byte = byte.wrapping_add(77));
+            bytes[at..]
+                .iter_mut()
+                .take(SECTOR_BYTES)
+                .for_each(|byte| *byte = byte.wrapping_add(77));
             assert!(bytes.len() - at < 2 || !differs_by_one_byte(&bytes, crc));
         }
         assert!(!differs_by_one_byte(b"abc", crc32c(b"abc")), "nothing is wrong");

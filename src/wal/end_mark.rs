@@ -113,7 +113,10 @@ impl EndMark {
         let slot = self.pending_write.map_or(older, |(busy, _)| 1 - busy);
         let batch = end.max(self.durable_batch());
         self.pending_write = Some((slot, batch));
-        Some(EndMarkWrite { offset: (slot * BLOCK) as u64, bytes: encode(&self.config, batch) })
+        Some(EndMarkWrite {
+            offset: (slot * BLOCK) as u64,
+            bytes: encode_slot(&self.config, batch),
+        })
     }
 
     /// Notes that the last write is durable.
@@ -131,7 +134,7 @@ impl EndMark {
     }
 }
 
-fn encode(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
+fn encode_slot(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
     let mut block = vec![0; BLOCK];
     put_at(&mut block, 0, MAGIC);
     put_at(&mut block, AT_VERSION, &VERSION.to_le_bytes());

@@ -77,7 +77,7 @@ pub(super) struct GroupState {
 /// An entry that neither follows the group's last one nor replaces one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {index} of {group} comes after entry {last}")]
-pub(super) struct Gap {
+pub(super) struct IndexGap {
     group: GroupId,
     index: Index,
     last: Index,
@@ -149,7 +149,11 @@ impl SegmentIndex {
     ///
     /// # Errors
     /// If entries are missing before the record.
-    pub(super) fn apply(&mut self, batch: BatchNumber, written: &GroupRecord) -> Result<bool, Gap> {
+    pub(super) fn apply(
+        &mut self,
+        batch: BatchNumber,
+        written: &GroupRecord,
+    ) -> Result<bool, IndexGap> {
         let group = written.group;
         let book = self.groups.entry(group).or_default();
         match &written.record {
@@ -158,7 +162,7 @@ impl SegmentIndex {
                 if let Some(last) = book.last_index
                     && index > last.next()
                 {
-                    return Err(Gap { group, index, last });
+                    return Err(IndexGap { group, index, last });
                 }
                 // The group's last index is unknown if recovery found only rewritten entries, so assume a replacement.
                 let replaces = book.last_index.replace(index).is_none_or(|last| index <= last);

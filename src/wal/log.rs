@@ -20,7 +20,7 @@ use super::{
 
 /// A write to perform durably.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
+pub struct SegmentWrite {
     /// The id to pass to [`Log::write_completed`].
     pub id: WriteId,
     /// The segment file to write to.
@@ -54,7 +54,7 @@ pub struct Log {
     /// A reusable buffer for the records of a segment's first batch.
     preamble_buffer: Vec<GroupRecord>,
     /// The position of the next batch, or `None` before the first segment.
-    head: Option<WriteHead>,
+    write_head: Option<WriteHead>,
     /// The sequence number of the next segment. Higher than any found on disk.
     next_sequence: u64,
     /// The header checksum of the last batch issued.
@@ -64,7 +64,7 @@ pub struct Log {
     /// The last issued batch with new records, as opposed to those repeated at the start of each segment.
     last_data_batch: BatchNumber,
     /// Tracks which batches are durable and which are in flight.
-    window: WriteWindow,
+    write_window: WriteWindow,
     /// Segment files not in use.
     pool: SegmentPool,
 }
@@ -102,12 +102,12 @@ impl Log {
             staged_bytes: 0,
             staged_copies: 0,
             preamble_buffer: Vec::new(),
-            head: recovered.write_head,
+            write_head: recovered.write_head,
             next_sequence: recovered.next_sequence,
             last_crc: recovered.last_crc,
             logged_durable_upto: recovered.logged_durable_upto,
             last_data_batch: recovered.last_data_batch,
-            window: WriteWindow::new(recovered.last_batch),
+            write_window: WriteWindow::new(recovered.last_batch),
             pool: SegmentPool::new(recovered.spare_segments, recovered.next_id),
         };
         for segment in recovered.released_segments {
@@ -199,7 +199,7 @@ impl Log {
     ///
     /// # Panics
     /// If entries of a group are not consecutive, or one entry is too large for a segment.
-    pub fn seal_batch(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
+    pub fn seal_batch(&mut self, writes: &mut Vec<SegmentWrite>) -> Option<BatchNumber> {
         let count = self.next_batch_len();
         if count == 0 {
             return None;
@@ -229,7 +229,7 @@ impl Log {
 
     /// Writes an empty batch to record that all earlier batches are durable, if needed. Call it when the log has been
     /// idle for a while: until then, damage to the last batch is indistinguishable from a torn write.
-    pub fn seal_closing_batch(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
+    pub fn seal_closing_batch(&mut self, writes: &mut Vec<SegmentWrite>) -> Option<BatchNumber> {
         if !self.needs_closing_batch() || !self.ensure_space(BLOCK, writes) {
             return None;
         }
@@ -239,7 +239,7 @@ impl Log {
     /// Whether [`Self::seal_closing_batch`] is due: no write is in flight, and no batch header yet marks the last non-empty
     /// batch as durable.
     pub fn needs_closing_batch(&self) -> bool {
-        self.window.durable_upto() == self.window.last_issued()
+        self.write_window.durable_upto() == self.write_window.last_issued()
             && self.logged_durable_upto < self.last_data_batch
             && !is_planted(PlantedBug::NoClosingBatch)
     }
@@ -249,7 +249,7 @@ impl Log {
     /// # Panics
     /// If no such write is in flight.
     pub fn write_completed(&mut self, write: WriteId) -> BatchNumber {
-        let durable = self.window.complete(BatchNumber(write.0));
+        let durable = self.write_window.complete(BatchNumber(write.0));
         self.release_segments();
         if is_planted(PlantedBug::AcksOutOfOrder) {
             return durable.max(BatchNumber(write.0));
@@ -259,19 +259,19 @@ impl Log {
 
     /// The highest batch such that it and all before it are durable.
     pub fn durable_batch(&self) -> BatchNumber {
-        self.window.durable_upto()
+        self.write_window.durable_upto()
     }
 
     /// Returns the batch for the [`super::EndMark`]: [`Self::durable`] without trailing empty batches, whose loss is
     /// harmless.
     pub fn durable_data_batch(&self) -> BatchNumber {
-        self.window.durable_upto().min(self.last_data_batch)
+        self.write_window.durable_upto().min(self.last_data_batch)
     }
 
     /// How many writes have not completed.
     #[inline]
     pub fn in_flight(&self) -> usize {
-        self.window.writes_in_flight()
+        self.write_window.writes_in_flight()
     }
 
     /// Appends the segment files to create, so that spares are ready when the current one is full.
@@ -336,12 +336,12 @@ impl Log {
 
     /// Whether [`Self::discard_excess_spare`] would return more segments after [`Self::seal_release_batch`].
     pub fn has_excess_released_segments(&self, files_max: u64) -> bool {
-        self.pool.has_unrecorded_release(self.window.last_issued())
+        self.pool.has_unrecorded_release(self.write_window.last_issued())
             && self.pool.unused_count() > self.spares_allowed(files_max)
     }
 
     /// Writes an empty batch if the log is idle. Released segments become spares once that batch is durable.
-    pub fn seal_release_batch(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
+    pub fn seal_release_batch(&mut self, writes: &mut Vec<SegmentWrite>) -> Option<BatchNumber> {
         let is_idle = self.in_flight() == 0 && !self.has_staged();
         (is_idle && self.ensure_space(BLOCK + RESERVED_TAIL_BYTES, writes))
             .then(|| self.issue_batch(Vec::with_capacity(BLOCK), &[], writes))
@@ -400,7 +400,7 @@ impl Log {
     /// The segment being written.
     #[cfg(test)]
     pub(super) fn head_segment(&self) -> Option<SegmentId> {
-        self.head.map(|head| head.segment)
+        self.write_head.map(|head| head.segment)
     }
 
     /// How many of the staged records go into the next batch: at least one, if there is any.
@@ -419,31 +419,35 @@ impl Log {
     }
 
     /// Ensures that `length` bytes fit, starting a new segment if necessary. Returns false if there is no spare.
-    fn ensure_space(&mut self, length: usize, writes: &mut Vec<Write>) -> bool {
+    fn ensure_space(&mut self, length: usize, writes: &mut Vec<SegmentWrite>) -> bool {
         self.segment_space() >= length || self.begin_segment(length, writes)
     }
 
     fn segment_space(&self) -> usize {
-        let free = self.head.map_or(0, |head| self.config.segment_bytes - head.offset);
+        let free = self.write_head.map_or(0, |head| self.config.segment_bytes - head.offset);
         usize::try_from(free).expect("a segment fits memory")
     }
 
-    fn begin_segment(&mut self, length: usize, writes: &mut Vec<Write>) -> bool {
+    fn begin_segment(&mut self, length: usize, writes: &mut Vec<SegmentWrite>) -> bool {
         let Some(segment) = self.pool.take_spare() else { return false };
-        assert_ne!(Some(segment), self.head.map(|head| head.segment), "overwrites the log's end");
+        assert_ne!(
+            Some(segment),
+            self.write_head.map(|head| head.segment),
+            "overwrites the log's end"
+        );
         let header = SegmentHeader {
             identity: self.config.identity,
             sequence: self.next_sequence,
             salt: self.config.salt(self.next_sequence, self.process_run),
-            first_batch: self.window.last_issued().next(),
+            first_batch: self.write_window.last_issued().next(),
             process_run: self.process_run,
-            durable_upto: self.window.durable_upto(),
+            durable_upto: self.write_window.durable_upto(),
         };
         self.next_sequence += 1;
         let mut records = std::mem::take(&mut self.preamble_buffer);
         self.index.build_preamble(&mut records);
         self.index.begin_segment(segment, header.first_batch, header.salt);
-        self.head = Some(WriteHead { segment, salt: header.salt, offset: 0 });
+        self.write_head = Some(WriteHead { segment, salt: header.salt, offset: 0 });
 
         let mut bytes = Vec::with_capacity(BLOCK + batch::encoded_len(&records));
         header.encode(&mut bytes);
@@ -462,8 +466,8 @@ impl Log {
 
     /// Adds the next batch, which contains `records` and occupies `bytes`, to the ledger.
     fn index_batch(&mut self, records: &[GroupRecord], bytes: usize) {
-        let number = self.window.last_issued().next();
-        let offset = self.head.expect("room was made").offset;
+        let number = self.write_window.last_issued().next();
+        let offset = self.write_head.expect("room was made").offset;
         self.index.record_extent(number, Extent { offset, bytes });
         for record in records {
             self.index
@@ -477,24 +481,28 @@ impl Log {
         &mut self,
         mut bytes: Vec<u8>,
         records: &[GroupRecord],
-        writes: &mut Vec<Write>,
+        writes: &mut Vec<SegmentWrite>,
     ) -> BatchNumber {
         let early = is_planted(PlantedBug::DurableUptoOfIssued);
         let durable_upto =
-            if early { self.window.last_issued() } else { self.window.durable_upto() };
-        let number = self.window.issue_batch();
+            if early { self.write_window.last_issued() } else { self.write_window.durable_upto() };
+        let number = self.write_window.issue_batch();
         let log_start = self.index.log_start();
         assert!(
             durable_upto < number && log_start <= number,
             "{log_start} {durable_upto} {number}"
         );
-        let head = self.head.as_mut().expect("room was made");
+        let head = self.write_head.as_mut().expect("room was made");
         let (salt, process_run, prev_crc) = (head.salt, self.process_run, self.last_crc);
         let header = BatchHeader { salt, number, durable_upto, log_start, process_run, prev_crc };
-        self.last_crc = batch::encode(&mut bytes, &header, records);
+        self.last_crc = batch::encode_batch(&mut bytes, &header, records);
         self.logged_durable_upto = durable_upto;
-        let write =
-            Write { id: WriteId(number.0), segment: head.segment, offset: head.offset, bytes };
+        let write = SegmentWrite {
+            id: WriteId(number.0),
+            segment: head.segment,
+            offset: head.offset,
+            bytes,
+        };
         // Recovery looks for batches at block boundaries only.
         assert!(write.offset.is_multiple_of(BLOCK as u64), "batch {number} at {}", write.offset);
         head.offset += write.bytes.len() as u64;
@@ -505,8 +513,8 @@ impl Log {
 
     /// Writes an empty batch if a segment was released since the last batch, which makes that segment a spare. Every
     /// segment reserves a block for this, so that the log can recover from a full disk.
-    pub fn persist_release(&mut self, writes: &mut Vec<Write>) {
-        if self.pool.has_unrecorded_release(self.window.last_issued())
+    pub fn persist_release(&mut self, writes: &mut Vec<SegmentWrite>) {
+        if self.pool.has_unrecorded_release(self.write_window.last_issued())
             && self.segment_space() >= BLOCK
         {
             self.issue_batch(Vec::with_capacity(BLOCK), &[], writes);
@@ -515,7 +523,7 @@ impl Log {
 
     /// Releases unneeded segments, and recycles those whose release is durable.
     fn release_segments(&mut self) {
-        let (issued, durable) = (self.window.last_issued(), self.window.durable_upto());
+        let (issued, durable) = (self.write_window.last_issued(), self.write_window.durable_upto());
         while let Some(segment) = self.index.pop_free_segment(issued, durable) {
             self.pool.release(segment, issued.next());
         }
@@ -523,7 +531,7 @@ impl Log {
     }
 
     fn write_position(&self) -> WritePosition {
-        let free_bytes = self.head.map_or(0, |head| self.config.segment_bytes - head.offset);
+        let free_bytes = self.write_head.map_or(0, |head| self.config.segment_bytes - head.offset);
         WritePosition {
             segment_bytes: self.config.segment_bytes,
             segments_started: self.next_sequence,

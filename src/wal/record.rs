@@ -49,7 +49,7 @@ pub struct SnapshotMark {
 /// Records that a replica may have lost data. Stays in effect until its peers have repaired it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LossRecord {
-    /// The kind of data that may be lost: [`Self::ENTRIES`], [`Self::VOTES`] or [`Self::LOST_ALL`].
+    /// The kind of data that may be lost: [`Self::LOST_ENTRIES`], [`Self::LOST_VOTES`] or [`Self::LOST_ALL`].
     pub kind: u8,
     /// The index after which the group's log resumes. Later entries are dropped; `u64::MAX` drops none.
     pub resume_after: Index,
@@ -57,15 +57,15 @@ pub struct LossRecord {
 
 impl LossRecord {
     /// The replica may have lost entries that it acknowledged.
-    pub const ENTRIES: u8 = 1;
+    pub const LOST_ENTRIES: u8 = 1;
     /// The replica may have lost votes, and perhaps entries.
-    pub const VOTES: u8 = 2;
+    pub const LOST_VOTES: u8 = 2;
     /// The disk was blank, so any earlier state of the replica is lost.
     pub const LOST_ALL: u8 = 3;
 
     /// Returns the data-loss record for a group that left this node: `before` if set, otherwise one for lost entries.
     pub fn for_retired_group(before: Option<Self>) -> Option<Self> {
-        let entries = Self { kind: Self::ENTRIES, resume_after: Index(u64::MAX) };
+        let entries = Self { kind: Self::LOST_ENTRIES, resume_after: Index(u64::MAX) };
         before.or(Some(entries).filter(|_| !is_planted(PlantedBug::LeavesWithoutDoubt)))
     }
 }

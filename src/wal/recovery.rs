@@ -56,15 +56,15 @@ struct BatchWatermarks {
 
 /// The result of recovering a core's log.
 #[derive(Debug, Default)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// The recovered state of each group.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// The state to pass to [`super::Log::resume`].
-    pub state: LogState,
+    pub log_state: LogState,
     /// The number of batches replayed.
     pub batch_count: u64,
     /// The total size of the replayed batches.
-    pub bytes: u64,
+    pub replayed_bytes: u64,
     /// Bytes of batches after the end of the log: never acknowledged, and ignored.
     pub torn_bytes: u64,
     /// The damaged parts of the log.
@@ -129,10 +129,10 @@ impl LogState {
     }
 }
 
-impl Recovered {
+impl RecoveredLog {
     /// The last batch of the log; 0 if there is none.
     pub fn last_batch(&self) -> BatchNumber {
-        self.state.last_batch
+        self.log_state.last_batch
     }
 }
 
@@ -148,8 +148,8 @@ impl RecoveredGroup {
     pub fn loss_kind(&self) -> Option<u8> {
         match self.data_loss.map(|doubt| doubt.kind) {
             Some(LossRecord::LOST_ALL) => Some(LossRecord::LOST_ALL),
-            _ if self.votes_lost => Some(LossRecord::VOTES),
-            None => self.entries_lost.then_some(LossRecord::ENTRIES),
+            _ if self.votes_lost => Some(LossRecord::LOST_VOTES),
+            None => self.entries_lost.then_some(LossRecord::LOST_ENTRIES),
             noted => noted,
         }
     }
@@ -373,7 +373,7 @@ impl Recovery {
     ///
     /// # Errors
     /// If anything that was durable is damaged or missing.
-    pub fn finish(mut self) -> Result<Recovered, LogError> {
+    pub fn finish(mut self) -> Result<RecoveredLog, LogError> {
         if self.watermarks.log_start == BatchNumber(0) || self.first_batch_is_torn() {
             return self.finish_empty();
         }
@@ -383,13 +383,21 @@ impl Recovery {
             (std::mem::take(&mut strand.damage), strand.has_unknown_loss);
         let groups = strand.take_groups();
         flag_lost_votes(&mut strand.segment_index, &groups);
-        let (batch_count, bytes) = (strand.batch_count, strand.replayed_bytes);
+        let (batch_count, replayed_bytes) = (strand.batch_count, strand.replayed_bytes);
         let known_losses = damage.iter().map(Damage::loss_id).collect();
         let torn_bytes =
             strand.write_head.and_then(|head| self.orphan_bytes.get(&head.segment).copied());
         let torn_bytes = torn_bytes.unwrap_or(0);
-        let state = LogState { known_losses, ..self.into_state(strand) };
-        Ok(Recovered { groups, state, batch_count, bytes, torn_bytes, damage, has_unknown_loss })
+        let log_state = LogState { known_losses, ..self.into_state(strand) };
+        Ok(RecoveredLog {
+            groups,
+            log_state,
+            batch_count,
+            replayed_bytes,
+            torn_bytes,
+            damage,
+            has_unknown_loss,
+        })
     }
 
     /// Records damage at the end of the log. Writing resumes in another segment, so that the damage stays visible until
@@ -421,12 +429,15 @@ impl Recovery {
     }
 
     /// Completes a recovery that found no batch: the log was never written, or is entirely lost.
-    fn finish_empty(self) -> Result<Recovered, LogError> {
+    fn finish_empty(self) -> Result<RecoveredLog, LogError> {
         let start = BatchNumber(1);
         if self.watermarks.durable_upto >= start {
             return Err(LogError::MissingSegment { start });
         }
-        Ok(Recovered { state: self.into_state(BatchChain::default()), ..Recovered::default() })
+        Ok(RecoveredLog {
+            log_state: self.into_state(BatchChain::default()),
+            ..RecoveredLog::default()
+        })
     }
 
     /// Removes and returns the batch chain that forms the log, after checking that it is complete.

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
 use crate::{
-    BLOCK, BatchNumber, EndMark, Log, LogConfig, LogError, LogOwner, Recovered, Recovery,
-    SegmentId, Write, WriteId,
+    BLOCK, BatchNumber, EndMark, Log, LogConfig, LogError, LogOwner, RecoveredLog, Recovery,
+    SegmentId, SegmentWrite, WriteId,
 };
 
 /// The number of bytes that a disk writes atomically.
@@ -38,7 +38,7 @@ pub struct Disk {
     /// The contents of the end mark file, which records the log's last durable batch.
     pub end_mark: Vec<u8>,
     /// The writes that were issued and have not completed.
-    pub pending_writes: Vec<Write>,
+    pub pending_writes: Vec<SegmentWrite>,
 }
 
 impl Disk {
@@ -54,7 +54,7 @@ impl Disk {
     }
 
     /// Performs all of `writes`, in order.
-    pub fn perform_writes(&mut self, log: &mut Log, writes: &mut Vec<Write>) {
+    pub fn perform_writes(&mut self, log: &mut Log, writes: &mut Vec<SegmentWrite>) {
         for write in writes.drain(..) {
             self.apply(&write, |_| true);
             log.write_completed(write.id);
@@ -87,7 +87,7 @@ impl Disk {
     }
 
     /// Stores each sector of `write` for whose number `survives` returns true.
-    pub fn apply(&mut self, write: &Write, mut survives: impl FnMut(usize) -> bool) {
+    pub fn apply(&mut self, write: &SegmentWrite, mut survives: impl FnMut(usize) -> bool) {
         assert!(write.offset.is_multiple_of(BLOCK as u64));
         assert!(write.bytes.len().is_multiple_of(BLOCK));
         let start = usize::try_from(write.offset).expect("it fits in memory");
@@ -103,7 +103,7 @@ impl Disk {
     ///
     /// # Errors
     /// If recovery rejects the log.
-    pub fn recover(&self, config: &LogConfig) -> Result<Recovered, LogError> {
+    pub fn recover(&self, config: &LogConfig) -> Result<RecoveredLog, LogError> {
         self.recover_with(Recovery::with_end_mark(*config, &EndMark::read(*config, &self.end_mark)))
     }
 
@@ -111,7 +111,7 @@ impl Disk {
     ///
     /// # Errors
     /// If recovery rejects the log.
-    pub fn recover_with(&self, mut recovery: Recovery) -> Result<Recovered, LogError> {
+    pub fn recover_with(&self, mut recovery: Recovery) -> Result<RecoveredLog, LogError> {
         self.feed_recovery(&mut recovery)?;
         if let Some(mut second) = recovery.salvage_pass() {
             self.feed_recovery(&mut second)?;

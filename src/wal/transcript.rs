@@ -16,7 +16,7 @@ use sunstar_base::{GroupId, Index};
 
 use super::damage::LossId;
 use super::record::{GroupRecord, Record};
-use super::{BATCH_BYTES_MAX, Log, LogConfig, LossRecord, RecoveredGroup, SegmentId, Write};
+use super::{BATCH_BYTES_MAX, Log, LogConfig, LossRecord, RecoveredGroup, SegmentId, SegmentWrite};
 
 /// An I/O operation that a [`LogBuilder`] needs. Steps must be performed in order.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum BuildStep {
     /// Create the segment's file, full of zeros.
     Create(SegmentId),
     /// Write to a segment. The write need not be durable until the log is complete.
-    Write(Write),
+    Write(SegmentWrite),
 }
 
 /// Writes recovered groups into a new log, as a sequence of [`BuildStep`]s.
@@ -38,7 +38,7 @@ pub struct LogBuilder<I> {
     /// The steps not yet returned to the caller.
     steps: VecDeque<BuildStep>,
     /// A reusable buffer for the log's writes. Empty between steps.
-    write_buffer: Vec<Write>,
+    write_buffer: Vec<SegmentWrite>,
 }
 
 impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {

@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::frame::append_frame;
-    use crate::tests::encoded;
+    use crate::tests::encode_aligned;
 
     const SOFT_LIMIT: DataLimit =
         DataLimit { bytes_max: 9, counts_persistent: true, counts_expiring: true, is_hard: false };
@@ -178,14 +178,16 @@ mod tests {
     #[test]
     fn the_bytes_are_those_of_the_schema() {
         let sponsors = || once((NodeId(3), 3 << 29));
-        let frame = encoded(|out| encode_allowance(0x0102, OnFull::Reject, None, sponsors(), out));
+        let frame =
+            encode_aligned(|out| encode_allowance(0x0102, OnFull::Reject, None, sponsors(), out));
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
         let data = Some(DataLimit { is_hard: true, ..SOFT_LIMIT });
-        let frame = encoded(|out| encode_allowance(1, OnFull::Defer, data, sponsors(), out));
+        let frame = encode_aligned(|out| encode_allowance(1, OnFull::Defer, data, sponsors(), out));
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
         let data = Some(SOFT_LIMIT);
-        let frame = encoded(|out| encode_allowance(1, OnFull::DeferWithLocks, data, empty(), out));
+        let frame =
+            encode_aligned(|out| encode_allowance(1, OnFull::DeferWithLocks, data, empty(), out));
         assert_eq!(frame[24], 62);
     }
 }

@@ -15,8 +15,8 @@ pub use reply::{
     Answers, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
 };
 pub use request::{
-    BY_SLOT, EXPECT_ABSENT, FLAG_MAY_OVERTAKE, ORDERED, Operation, OperationKind, Operations,
-    ReadBatch, Request, WriteBatch, operation_kinds, parse_request, peek_route,
+    FLAG_BY_SLOT, FLAG_EXPECT_ABSENT, FLAG_MAY_OVERTAKE, ORDERED, Operation, OperationKind,
+    Operations, ReadBatch, Request, WriteBatch, operation_kinds, parse_request, peek_route,
 };
 pub use request_builder::{
     RequestBuilder, SealedRequest, encode_close_session, encode_map_request,

@@ -92,7 +92,7 @@ impl<'a> FlatTable<'a> {
     /// # Errors
     /// If the vector is absent or lies outside the body.
     #[inline]
-    pub(super) fn required<const SIZE: usize>(
+    pub(super) fn required_vector<const SIZE: usize>(
         &self,
         field: VOffsetT,
     ) -> Result<&'a [[u8; SIZE]], WireError> {
@@ -193,7 +193,7 @@ pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], ou
 fn write_flat<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
     let body = out.len();
     let vtable = 2 * size_of::<VOffsetT>() + FIELDS * size_of::<VOffsetT>();
-    let start = offset_before_boundary(ROOT_BYTES + vtable);
+    let start = offset_before_boundary(ROOT_OFFSET_BYTES + vtable);
     let all = |size| size * fields.iter().filter(|field| field.size() == size).count();
     // Place the widest fields first, so that all are aligned.
     let mut long = VTABLE_OFFSET_BYTES;
@@ -202,9 +202,9 @@ fn write_flat<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u
     let table = byte + all(1);
     let mut head = [0; TABLE_END_BYTES_MAX];
     put(&mut head, 0, u32_bytes(start));
-    put(&mut head, ROOT_BYTES, u16_bytes(vtable));
-    put(&mut head, ROOT_BYTES + size_of::<VOffsetT>(), u16_bytes(table));
-    put(&mut head, start, u32_bytes(start - ROOT_BYTES));
+    put(&mut head, ROOT_OFFSET_BYTES, u16_bytes(vtable));
+    put(&mut head, ROOT_OFFSET_BYTES + size_of::<VOffsetT>(), u16_bytes(table));
+    put(&mut head, start, u32_bytes(start - ROOT_OFFSET_BYTES));
     let mut end = start + table;
     for (number, field) in fields.iter().enumerate() {
         let place = match *field {
@@ -219,7 +219,7 @@ fn write_flat<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u
                 set_field(&mut head, start, &mut word, offset)
             }
         };
-        put(&mut head, ROOT_BYTES + (2 + number) * size_of::<VOffsetT>(), u16_bytes(place));
+        put(&mut head, ROOT_OFFSET_BYTES + (2 + number) * size_of::<VOffsetT>(), u16_bytes(place));
     }
     out.reserve(end.next_multiple_of(ALIGNMENT));
     out.extend_from_slice(&head[..start + table]);
@@ -286,7 +286,7 @@ fn malformed_error(how: &str) -> WireError {
 }
 
 /// Bytes of the offset that a body begins with.
-const ROOT_BYTES: usize = 4;
+const ROOT_OFFSET_BYTES: usize = 4;
 
 const VTABLE_OFFSET_BYTES: usize = 4;
 
@@ -300,7 +300,7 @@ const FIELDS_MAX: usize = 10;
 
 /// The maximum bytes up to the table's end: root offset, vtable, padding and table.
 const TABLE_END_BYTES_MAX: usize =
-    ROOT_BYTES + 4 + 2 * FIELDS_MAX + ALIGNMENT + VTABLE_OFFSET_BYTES + 8 * FIELDS_MAX;
+    ROOT_OFFSET_BYTES + 4 + 2 * FIELDS_MAX + ALIGNMENT + VTABLE_OFFSET_BYTES + 8 * FIELDS_MAX;
 
 // Offsets have 32 bits, so their sums cannot overflow a 64-bit `usize`.
 const _: () = assert!(usize::BITS >= 64);
@@ -310,7 +310,7 @@ mod tests {
     use super::*;
     use crate::error::verified_root;
     use crate::generated::client as schema;
-    use crate::tests::{encoded, sole_frame};
+    use crate::tests::{encode_aligned, sole_frame};
 
     /// The `flatbuffers` library, which verifies every offset and alignment, can read this module's output.
     #[test]
@@ -320,7 +320,7 @@ mod tests {
             let rows: Vec<[u8; 24]> = (0..random.usize(..5)).map(|_| [random.u8(..); 24]).collect();
             let data: Vec<u8> = (0..random.usize(..20)).map(|_| random.u8(..)).collect();
             let (request, group, atomic) = (random.u64(..), random.u32(..), random.bool());
-            let frame = encoded(|out| {
+            let frame = encode_aligned(|out| {
                 let fields = [
                     Field::U64(request),
                     Field::Absent,
@@ -344,7 +344,7 @@ mod tests {
             assert_eq!(flat.u64(schema::Write::VT_SESSION), Ok(0));
             assert_eq!(flat.u32(schema::Write::VT_GROUP), Ok(group));
             assert_eq!(flat.u8(schema::Write::VT_ATOMIC), Ok(atomic.into()));
-            assert_eq!(flat.required(schema::Write::VT_OPERATIONS), Ok(&rows[..]));
+            assert_eq!(flat.required_vector(schema::Write::VT_OPERATIONS), Ok(&rows[..]));
             assert_eq!(flat.vector::<1>(schema::Write::VT_SESSION), Ok(None));
             // A field beyond those that were written reads as absent.
             assert_eq!(flat.u64(schema::Reply::VT_DETAIL), Ok(0));

@@ -163,7 +163,7 @@ pub enum FrameError {
 ///
 /// # Errors
 /// If the buffer cannot begin with an intact frame whose body has at most `body_max` bytes.
-pub fn scan(buffer: &[u8], body_max: usize) -> Result<Scanned<'_>, FrameError> {
+pub fn scan_frame(buffer: &[u8], body_max: usize) -> Result<Scanned<'_>, FrameError> {
     if buffer.as_ptr().align_offset(ALIGNMENT) != 0 {
         return Err(FrameError::Misaligned);
     }

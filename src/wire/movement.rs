@@ -138,16 +138,17 @@ mod tests {
     use sunstar_base::{ClusterVersion, NodeId};
 
     use super::*;
-    use crate::tests::{encoded, sole_frame};
+    use crate::tests::{encode_aligned, sole_frame};
 
-    fn range(first: u16, last: u16, group: u32) -> SlotRun {
+    fn slot_range(first: u16, last: u16, group: u32) -> SlotRun {
         SlotRun { first, last, group: GroupId(group) }
     }
 
     #[test]
     fn messages_round_trip() {
         let (slot, name) = (Slot::new(7).expect("a slot"), Index(11));
-        let (gained, lost) = (vec![range(0, 3, 2), range(9, 9, 3)], vec![range(4, 8, 1)]);
+        let (gained, lost) =
+            (vec![slot_range(0, 3, 2), slot_range(9, 9, 3)], vec![slot_range(4, 8, 1)]);
         let award = SlotAssignment { epoch: 8, round: 5, halt_index: name, slots: gained.clone() };
         let orders = [
             Order::Recovered { lost_groups: vec![GroupId(2), GroupId(7)] },
@@ -159,10 +160,15 @@ mod tests {
                 lost_groups: vec![GroupId(2)],
                 suspect_slots: gained.clone(),
                 emptied_slots: lost.clone(),
-                torn_slots: vec![range(2, 5, 2)],
+                torn_slots: vec![slot_range(2, 5, 2)],
             },
             Order::BeginEpoch { epoch: 3, gained_slots: gained.clone(), lost_slots: lost.clone() },
-            Order::Adopt { epoch: 9, created: 2, owned: gained.clone(), lost: lost.clone() },
+            Order::Adopt {
+                epoch: 9,
+                created_epoch: 2,
+                owned_slots: gained.clone(),
+                lost_slots: lost.clone(),
+            },
             Order::Expect { slots: gained.clone() },
             Order::Thaw { slot, freeze_index: name },
             Order::Piece { epoch: 3, bytes: b"piece" },
@@ -181,7 +187,7 @@ mod tests {
             Order::SetDate { offset_micros: -7 },
         ];
         for order in orders {
-            let buffer = encoded(|out| order.encode(out));
+            let buffer = encode_aligned(|out| order.encode(out));
             let frame = sole_frame(&buffer);
             let raises = matches!(order, Order::Raise { .. }).then_some(ClusterVersion::SECOND);
             assert_eq!(Order::raised_version(frame.bytes), raises);
@@ -223,7 +229,7 @@ mod tests {
             Message::DoneByHand { command: b"members" },
         ];
         for message in messages {
-            let buffer = encoded(|out| message.encode(out));
+            let buffer = encode_aligned(|out| message.encode(out));
             let frame = sole_frame(&buffer);
             assert_eq!(parse_message(&frame), Ok(Some(message)));
         }
@@ -231,10 +237,13 @@ mod tests {
 
     #[test]
     fn overlapping_or_invalid_slot_ranges_are_rejected() {
-        for wrong in
-            [vec![range(3, 2, 1)], vec![range(0, 4, 1), range(4, 5, 1)], vec![range(0, 16_384, 1)]]
-        {
-            let buffer = encoded(|out| Message::Taken { epoch: 1, slots: wrong }.encode(out));
+        for wrong in [
+            vec![slot_range(3, 2, 1)],
+            vec![slot_range(0, 4, 1), slot_range(4, 5, 1)],
+            vec![slot_range(0, 16_384, 1)],
+        ] {
+            let buffer =
+                encode_aligned(|out| Message::Taken { epoch: 1, slots: wrong }.encode(out));
             let frame = sole_frame(&buffer);
             let read = parse_message(&frame).map(|_| ());
             assert!(matches!(read, Err(WireError::BadSlotRange { .. })), "{read:?}");

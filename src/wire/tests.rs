@@ -13,7 +13,7 @@ use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status,
 };
-use super::frame::{Frame, FrameKind, Scanned, scan};
+use super::frame::{Frame, FrameKind, Scanned, scan_frame};
 use super::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping, Replaced,
 };
@@ -24,14 +24,14 @@ use super::peer::{
 };
 
 pub(super) fn sole_frame(buffer: &AlignedBuf) -> Frame<'_> {
-    let Ok(Scanned::Frame(frame)) = scan(buffer, PEER_FRAME_BODY_MAX) else {
+    let Ok(Scanned::Frame(frame)) = scan_frame(buffer, PEER_FRAME_BODY_MAX) else {
         panic!("no frame in {buffer:?}")
     };
     assert_eq!(frame.bytes.len(), buffer.len(), "one frame only");
     frame
 }
 
-pub(super) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> AlignedBuf {
+pub(super) fn encode_aligned(encode: impl FnOnce(&mut Vec<u8>)) -> AlignedBuf {
     let mut out = Vec::new();
     encode(&mut out);
     AlignedBuf::copy_of(&out)
@@ -167,16 +167,16 @@ fn sample_requests() -> Vec<AlignedBuf> {
         builder.push(&Operation { value: b"the value", expected: b"old", ..operation });
     }
     let (group, session) = (GroupId(3), SessionId(90));
-    let write = encoded(|out| builder.encode_write(1, group, session, Sequence(4), out));
+    let write = encode_aligned(|out| builder.encode_write(1, group, session, Sequence(4), out));
     builder.clear();
     builder.push_get(b"a key");
     builder.push_get(b"another");
     vec![
         write,
-        encoded(|out| builder.encode_read(2, group, out)),
-        encoded(|out| client::encode_open_session(3, group, out)),
-        encoded(|out| client::encode_close_session(4, group, session, out)),
-        encoded(|out| client::encode_map_request(5, out)),
+        encode_aligned(|out| builder.encode_read(2, group, out)),
+        encode_aligned(|out| client::encode_open_session(3, group, out)),
+        encode_aligned(|out| client::encode_close_session(4, group, session, out)),
+        encode_aligned(|out| client::encode_map_request(5, out)),
     ]
 }
 
@@ -194,8 +194,8 @@ fn sample_replies() -> Vec<AlignedBuf> {
     builder.push(answer, Some(b"value"));
     builder.push(answer, None);
     vec![
-        encoded(|out| builder.encode(&head, out)),
-        encoded(|out| builder.encode_refusal(&head, Some("why"), out)),
+        encode_aligned(|out| builder.encode(&head, out)),
+        encode_aligned(|out| builder.encode_refusal(&head, Some("why"), out)),
     ]
 }
 
@@ -234,12 +234,12 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
     let replaced = vec![Replaced { node, incarnation, generation: 1 }];
     let ping = Ping { number: 8, replaced, ..Ping::default() };
     vec![
-        encoded(|out| ClientHello { protocol: 1, cluster, group: GroupId(4) }.encode(out)),
-        encoded(|out| client_reply.encode(out)),
-        encoded(|out| hello.encode(out)),
-        encoded(|out| reply.encode(out)),
-        encoded(|out| ping.encode(out)),
-        encoded(|out| ping.encode_pong(out)),
+        encode_aligned(|out| ClientHello { protocol: 1, cluster, group: GroupId(4) }.encode(out)),
+        encode_aligned(|out| client_reply.encode(out)),
+        encode_aligned(|out| hello.encode(out)),
+        encode_aligned(|out| reply.encode(out)),
+        encode_aligned(|out| ping.encode(out)),
+        encode_aligned(|out| ping.encode_pong(out)),
     ]
 }
 
@@ -252,7 +252,7 @@ fn sample_batch() -> AlignedBuf {
         |payload| PeerEntry { term: Term(2), timestamp: 1_700_000_000_000_000, kind: 0, payload };
     let entries = [entry(&b"one"[..]), entry(b""), entry(b"three")];
     builder.push_append(GroupId(5), Term(3), APPEND_HEAD, entries.into_iter());
-    encoded(|out| builder.finish(out))
+    encode_aligned(|out| builder.finish(out))
 }
 
 /// Returns a peer batch with only appends and acknowledgements, which use the packed encoding.
@@ -265,7 +265,7 @@ fn sample_packed_batch() -> AlignedBuf {
     let response =
         PeerBody::AppendResponse { match_index: Index(9), provisional: true, partial: false };
     builder.push(GroupId(7), Term(5), &response);
-    encoded(|out| builder.finish(out))
+    encode_aligned(|out| builder.finish(out))
 }
 
 /// One frame of every kind there is.
@@ -273,21 +273,25 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let mut frames = sample_requests();
     frames.extend(sample_replies());
     frames.extend(sample_handshakes());
-    frames.push(encoded(|out| sample_map().encode(6, out)));
+    frames.push(encode_aligned(|out| sample_map().encode(6, out)));
     frames.push(sample_batch());
     frames.push(sample_packed_batch());
     let run = SlotRun { first: 2, last: 9, group: GroupId(3) };
     let (gained_slots, lost_slots) = (vec![run], vec![SlotRun { first: 11, last: 11, ..run }]);
     let order = movement::Order::BeginEpoch { epoch: 3, gained_slots, lost_slots };
-    frames.push(encoded(|out| order.encode(out)));
+    frames.push(encode_aligned(|out| order.encode(out)));
     let (slot, transfer) = (Slot::default(), Index(8));
     let message = movement::Message::PieceSent { epoch: 3, slot, transfer, bytes: b"piece" };
-    frames.push(encoded(|out| message.encode(out)));
+    frames.push(encode_aligned(|out| message.encode(out)));
     let fetch = FetchRequest { index: Index(8), bytes: 9, next_chunk: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
-    frames.push(encoded(|out| BackupRequest { request: 1, group, backup_id: 2, step }.encode(out)));
+    frames.push(encode_aligned(|out| {
+        BackupRequest { request: 1, group, backup_id: 2, step }.encode(out);
+    }));
     // Use no sponsors (reserving nodes): they fill the rest of the body, so a truncated list would go undetected.
-    frames.push(encoded(|out| encode_allowance(9, OnFull::Reject, None, std::iter::empty(), out)));
+    frames.push(encode_aligned(|out| {
+        encode_allowance(9, OnFull::Reject, None, std::iter::empty(), out);
+    }));
     frames
 }
 
@@ -365,7 +369,7 @@ fn damage_to_any_byte_is_noticed() {
             for bit in 0..8 {
                 let mut damaged = sample.clone();
                 damaged.as_mut_slice()[position] ^= 1 << bit;
-                let found = scan(&damaged, PEER_FRAME_BODY_MAX);
+                let found = scan_frame(&damaged, PEER_FRAME_BODY_MAX);
                 assert!(found.is_err(), "bit {bit} of byte {position}: {found:?}");
             }
         }
@@ -378,7 +382,7 @@ fn a_frame_is_incomplete_until_its_last_byte() {
         for length in 0..sample.len() {
             let part = AlignedBuf::copy_of(&sample[..length]);
             let needed = if length < 16 { 16 } else { sample.len() };
-            assert_eq!(scan(&part, PEER_FRAME_BODY_MAX), Ok(Scanned::Incomplete { needed }));
+            assert_eq!(scan_frame(&part, PEER_FRAME_BODY_MAX), Ok(Scanned::Incomplete { needed }));
         }
     }
 }
@@ -435,7 +439,7 @@ fn random_bytes_are_rejected() {
     for _ in 0..20_000 {
         let noise: Vec<u8> = (0..random.usize(..200)).map(|_| random.u8(..)).collect();
         let noise = AlignedBuf::copy_of(&noise);
-        let found = scan(&noise, PEER_FRAME_BODY_MAX);
+        let found = scan_frame(&noise, PEER_FRAME_BODY_MAX);
         assert!(!matches!(found, Ok(Scanned::Frame(_))), "{found:?}");
         let whole = sole_frame(&samples[random.usize(..samples.len())]);
         let _ = describe_frame(&Frame { body: &noise, ..whole });

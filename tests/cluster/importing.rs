@@ -194,9 +194,9 @@ fn long_keys_and_values_are_imported_and_exported_if_the_cluster_version_has_the
     let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
     list.push(b"", &value);
     file.write_collection(b"list", &list, None).unwrap();
-    file.string(b"string", &value, Some(4_102_444_800_000)).unwrap();
+    file.write_string(b"string", &value, Some(4_102_444_800_000)).unwrap();
     for name in [&b""[..], &key, &[&key[..], b"k"].concat()] {
-        file.string(name, b"1", None).unwrap();
+        file.write_string(name, b"1", None).unwrap();
     }
     let file = file.finish().unwrap();
     let skipped = |report: Value| -> Vec<_> {

@@ -2,7 +2,7 @@
 
 use sunstar::base::Sequence;
 use sunstar::wire::client::{
-    Answer, EXPECT_ABSENT, Operation, OperationKind, RequestBuilder, Status,
+    Answer, FLAG_EXPECT_ABSENT, Operation, OperationKind, RequestBuilder, Status,
 };
 
 use super::client::{Client, key_of};
@@ -25,7 +25,7 @@ fn batch(client: &mut Client, parts: &[Part<'_>]) -> impl Fn(u64, &mut Vec<u8>) 
         for (sequence, (kind, key, bytes)) in (first..).map(Sequence).zip(&parts) {
             let (key, bytes) = (key.as_bytes(), bytes.as_slice());
             let compares = *kind == Compare;
-            let flags = if compares && bytes.is_empty() { EXPECT_ABSENT } else { 0 };
+            let flags = if compares && bytes.is_empty() { FLAG_EXPECT_ABSENT } else { 0 };
             let (value, expected) = if compares { (&[][..], bytes) } else { (bytes, &[][..]) };
             builder.push(&Operation { sequence, kind: *kind, flags, key, value, expected });
         }

@@ -7,7 +7,7 @@ use sunstar::reactor::{
     Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, payload_budget,
 };
 use sunstar::wal::{
-    LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, Write, testing,
+    LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, SegmentWrite, testing,
 };
 
 /// What survives a crash.
@@ -53,7 +53,8 @@ impl Disk {
     /// Puts those sectors of a write on the disk that `survives` names.
     pub(super) fn write(&mut self, write: &LogWrite, survives: impl Fn(usize) -> bool) {
         let LogWrite { write_id: write, segment, offset, ref bytes } = *write;
-        self.log.apply(&Write { id: write, segment, offset, bytes: bytes.clone() }, survives);
+        self.log
+            .apply(&SegmentWrite { id: write, segment, offset, bytes: bytes.clone() }, survives);
     }
 
     /// Parses all log segments for inspection.

@@ -110,7 +110,7 @@ impl Door {
             client_address: cluster.map().nodes[0].client_address.clone(),
             listeners: Vec::new(),
             proxies,
-            timeout: Micros::from_secs(5),
+            command_timeout: Micros::from_secs(5),
             seed: 1,
             started_at: Time(0),
             wall_offset: 1_000_000,

@@ -6,7 +6,9 @@ mod relief;
 use sunstar::base::call::call_of;
 use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, Slot};
 use sunstar::reactor::PlacementOperation;
-use sunstar::wire::client::{BY_SLOT, Operation, OperationKind, Outcome, RequestBuilder, Status};
+use sunstar::wire::client::{
+    FLAG_BY_SLOT, Operation, OperationKind, Outcome, RequestBuilder, Status,
+};
 use tracing::Level;
 
 use super::client::{Client, reply_of};
@@ -91,7 +93,7 @@ impl Writer {
         self.client.send(cluster, node, &|request, out| {
             let mut builder = RequestBuilder::new();
             let (key, value, expected) = (&slot[..], &call[..], &[][..]);
-            builder.push(&Operation { sequence, kind, flags: BY_SLOT, key, value, expected });
+            builder.push(&Operation { sequence, kind, flags: FLAG_BY_SLOT, key, value, expected });
             builder.encode_write(request, group, session, sequence, out);
         })
     }

@@ -326,10 +326,10 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
         cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
         let found = cluster.found(node).expect("a batch among others");
         assert_eq!(found.log.damage.len(), 1, "{segment}, byte {at}");
-        assert_ne!(found.log.groups[&busy].loss_kind(), Some(LossRecord::VOTES));
+        assert_ne!(found.log.groups[&busy].loss_kind(), Some(LossRecord::LOST_VOTES));
         match found.log.groups[&one].loss_kind() {
             None => harmless += 1,
-            Some(LossRecord::ENTRIES) => lost += 1,
+            Some(LossRecord::LOST_ENTRIES) => lost += 1,
             other => panic!("{segment}, byte {at}: {other:?}"),
         }
         heals(&mut cluster, node, &format!("{segment}, byte {at}: {}", losses(&found)));

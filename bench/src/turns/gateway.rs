@@ -80,7 +80,7 @@ impl Clients {
             client_address: map.nodes[0].client_address.clone(),
             listeners: Vec::new(),
             proxies: true,
-            timeout: Micros::from_secs(4),
+            command_timeout: Micros::from_secs(4),
             seed: 1,
             started_at: Time(0),
             wall_offset: 0,

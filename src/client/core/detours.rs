@@ -47,7 +47,7 @@ struct RedirectState {
     /// The number of consecutive redirects, each within `LOOP_RESET_PERIOD` of the previous one.
     redirect_count: u32,
     /// The number of consecutive redirects that caused a pause.
-    pauses: u32,
+    pause_count: u32,
     /// No request for the slot is sent before this time.
     resume_at: Time,
     /// The commands waiting for the pause to end, in arrival order.
@@ -114,23 +114,26 @@ impl SlotRedirects {
             matches_shard_map: false,
             redirected_at: now,
             redirect_count: 0,
-            pauses: 0,
+            pause_count: 0,
             resume_at: now,
             paused: Vec::new(),
         });
         if detour.redirected_at + LOOP_RESET_PERIOD <= now {
-            (detour.redirect_count, detour.pauses) = (0, 0);
+            (detour.redirect_count, detour.pause_count) = (0, 0);
         }
         let back = detour.redirect_count > 0 && named == detour.redirected_by;
         detour.redirect_count = detour.redirect_count.saturating_add(1);
         let mut lasts = false;
         if named == source || back || detour.redirect_count > REDIRECTS_MAX {
-            detour.pauses = detour.pauses.saturating_add(1);
+            detour.pause_count = detour.pause_count.saturating_add(1);
             // A lock without a queue is granted to the first request, so longer pauses would starve the oldest waiters.
-            let pauses =
-                if named == source { detour.pauses.min(SHORT_PAUSE_COUNT) } else { detour.pauses };
+            let pauses = if named == source {
+                detour.pause_count.min(SHORT_PAUSE_COUNT)
+            } else {
+                detour.pause_count
+            };
             detour.resume_at = now + random_backoff(pauses, random);
-            lasts = detour.pauses.is_multiple_of(PAUSE_COUNT_MAX);
+            lasts = detour.pause_count.is_multiple_of(PAUSE_COUNT_MAX);
             named = owner.filter(|_| lasts).unwrap_or(named);
         }
         (detour.channel, detour.redirected_by, detour.redirected_at) = (named, source, now);
@@ -218,7 +221,7 @@ mod tests {
     const SLOT: Slot = Slot::new(7).expect("below SLOT_COUNT");
 
     /// Applies redirects given as (ms, source, target). Returns the final target and whether the slot is paused.
-    fn follow(moments: &[(u64, usize, usize)]) -> (Option<usize>, bool) {
+    fn follow_redirects(moments: &[(u64, usize, usize)]) -> (Option<usize>, bool) {
         let mut detours = SlotRedirects::default();
         let mut random = fastrand::Rng::with_seed(1);
         let mut now = Time(0);
@@ -231,29 +234,33 @@ mod tests {
 
     #[test]
     fn a_redirect_is_followed_at_once_and_a_loop_pauses() {
-        assert_eq!(follow(&[]), (None, false));
-        assert_eq!(follow(&[(0, 1, 2)]), (Some(2), false));
-        assert_eq!(follow(&[(0, 1, 2), (1, 2, 3)]), (Some(3), false), "moved twice");
-        assert_eq!(follow(&[(0, 1, 2), (1, 2, 1)]), (Some(1), true), "two name each other");
-        assert_eq!(follow(&[(0, 1, 1)]), (Some(1), true), "one names itself");
+        assert_eq!(follow_redirects(&[]), (None, false));
+        assert_eq!(follow_redirects(&[(0, 1, 2)]), (Some(2), false));
+        assert_eq!(follow_redirects(&[(0, 1, 2), (1, 2, 3)]), (Some(3), false), "moved twice");
+        assert_eq!(
+            follow_redirects(&[(0, 1, 2), (1, 2, 1)]),
+            (Some(1), true),
+            "two name each other"
+        );
+        assert_eq!(follow_redirects(&[(0, 1, 1)]), (Some(1), true), "one names itself");
         let round = [(0, 1, 2), (1, 2, 3), (2, 3, 1), (3, 1, 2)];
-        assert_eq!(follow(&round), (Some(2), false));
+        assert_eq!(follow_redirects(&round), (Some(2), false));
         let again = [round.as_slice(), &[(4, 2, 3)]].concat();
-        assert_eq!(follow(&again), (Some(3), true), "three in a circle");
+        assert_eq!(follow_redirects(&again), (Some(3), true), "three in a circle");
     }
 
     #[test]
     fn a_persistent_loop_falls_back_to_the_map_owner() {
         let circle =
             |turns| (0..turns).map(|at| (at as u64, 1 + at % 2, 2 - at % 2)).collect::<Vec<_>>();
-        assert_eq!(follow(&circle(20)), (Some(1), true));
-        assert_eq!(follow(&circle(21)), (Some(9), true));
+        assert_eq!(follow_redirects(&circle(20)), (Some(1), true));
+        assert_eq!(follow_redirects(&circle(21)), (Some(9), true));
     }
 
     #[test]
     fn a_quiet_period_resets_loop_detection() {
-        assert_eq!(follow(&[(0, 1, 2), (99, 2, 1)]), (Some(1), true));
-        assert_eq!(follow(&[(0, 1, 2), (100, 2, 1)]), (Some(1), false));
+        assert_eq!(follow_redirects(&[(0, 1, 2), (99, 2, 1)]), (Some(1), true));
+        assert_eq!(follow_redirects(&[(0, 1, 2), (100, 2, 1)]), (Some(1), false));
     }
 
     #[test]

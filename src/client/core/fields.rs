@@ -7,7 +7,7 @@ use sunstar_base::limits::{
 };
 use sunstar_base::stage::ANY_OWNER;
 use sunstar_base::{Sequence, Slot};
-use sunstar_wire::client::{BY_SLOT, EXPECT_ABSENT, Operation, OperationKind};
+use sunstar_wire::client::{FLAG_BY_SLOT, FLAG_EXPECT_ABSENT, Operation, OperationKind};
 
 use crate::api::{Command, CommandError, OPERATION_OVERHEAD_BYTES};
 
@@ -53,7 +53,7 @@ impl<'a> Command<'a> {
             Fields { kind, flags: 0, key, value, suffix: None, expected: &[], is_read }
         };
         let comparison = |kind, key, value, expected: Option<&'a [u8]>| {
-            let flags = if expected.is_none() { EXPECT_ABSENT } else { 0 };
+            let flags = if expected.is_none() { FLAG_EXPECT_ABSENT } else { 0 };
             Fields { flags, expected: expected.unwrap_or(&[]), ..plain(kind, key, value) }
         };
         match self {
@@ -80,7 +80,7 @@ impl<'a> Command<'a> {
                 let place = &mut number[..2];
                 place.copy_from_slice(&slot.number().to_le_bytes());
                 let call = plain(OperationKind::Call, place, call);
-                Fields { is_read: reads, flags: BY_SLOT, expected: ANY_OWNER, ..call }
+                Fields { is_read: reads, flags: FLAG_BY_SLOT, expected: ANY_OWNER, ..call }
             }
         }
     }

@@ -57,10 +57,10 @@ pub(super) struct Shared {
     /// Commands to route to a channel at the next poll.
     pub(super) unrouted_commands: Vec<Unrouted>,
     /// Commands that were sent to a group that does not serve their slot. The client core forwards them immediately.
-    pub(super) redirected: Vec<Misrouted>,
+    pub(super) redirected_commands: Vec<Misrouted>,
     /// The request ID for the next frame. IDs are never reused.
     pub(super) next_request: u64,
-    pub(super) blocked: BlockedCalls,
+    pub(super) blocked_calls: BlockedCalls,
     /// The ID for the next connection. IDs are never reused.
     pub(super) next_connection: u64,
     /// Buffers of completed batches, kept for reuse.
@@ -79,7 +79,7 @@ pub(super) struct Misrouted {
     /// The group that the redirect points to, or zero if the server named none.
     pub(super) target: GroupId,
     /// The encoded lock to queue for, if the command hit a lock that has a queue. Otherwise empty.
-    pub(super) lock: Vec<u8>,
+    pub(super) blocking_lock: Vec<u8>,
 }
 
 /// Cumulative statistics of a client.
@@ -128,9 +128,9 @@ impl Shared {
             completions: Completions::default(),
             scripts: ScriptSources::default(),
             unrouted_commands: Vec::new(),
-            redirected: Vec::new(),
+            redirected_commands: Vec::new(),
             next_request: 1,
-            blocked: BlockedCalls::default(),
+            blocked_calls: BlockedCalls::default(),
             next_connection: 1,
             staged_batch_pool: Vec::new(),
             spare_frames: Vec::new(),
@@ -345,7 +345,7 @@ impl Shared {
         range: Range<usize>,
     ) {
         if let Some(until) =
-            self.blocked.defer(key, evidence, notice, range, self.now, &mut self.completions)
+            self.blocked_calls.defer(key, evidence, notice, range, self.now, &mut self.completions)
         {
             self.schedule_wakeup(until);
         }
@@ -353,7 +353,7 @@ impl Shared {
 
     /// Completes the blocked calls that are due for renewal by `time`.
     pub(super) fn release_blocked_calls(&mut self, time: Time) {
-        if let Some(next) = self.blocked.complete_due(time, &mut self.completions) {
+        if let Some(next) = self.blocked_calls.complete_due(time, &mut self.completions) {
             self.schedule_wakeup(next);
         }
     }

@@ -26,7 +26,7 @@ use crate::system::{Clock, is_disk_full};
 pub(crate) struct RecoveredFiles {
     directory: PathBuf,
     /// The contents of the log; empty once taken by `restore`.
-    log: wal::Recovered,
+    log: wal::RecoveredLog,
     /// All segment files, used or blank.
     pub(crate) segments: Vec<SegmentId>,
     /// The newest snapshot of each group.
@@ -77,7 +77,7 @@ pub(crate) fn recover(
 
 impl RecoveredFiles {
     pub(crate) fn add_first_segment(&mut self, segment: SegmentId) {
-        self.log.state.add_first_segment(segment);
+        self.log.log_state.add_first_segment(segment);
         self.segments.push(segment);
     }
 
@@ -155,7 +155,7 @@ pub(crate) fn read_log(
     config: LogConfig,
     abridgement: PayloadBudget,
     progress: &Progress,
-) -> Result<(wal::Recovered, ReadStats), RecoverFilesError> {
+) -> Result<(wal::RecoveredLog, ReadStats), RecoverFilesError> {
     let log_error = |source| RecoverFilesError::Log { directory: directory.into(), source };
     let mark =
         read_end_mark(directory, config).map_err(io_error(&directory.join(EndMark::FILE_NAME)))?;

@@ -16,7 +16,7 @@ use sunstar_peering::{Bootstrap, Cluster, FoundingConfig, InitialState, NewClust
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 use sunstar_wire::WireError;
-use sunstar_wire::frame::{Frame, PROTOCOL_VERSION, Scanned, scan};
+use sunstar_wire::frame::{Frame, PROTOCOL_VERSION, Scanned, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
@@ -239,7 +239,7 @@ fn read_frame<T>(
 ) -> io::Result<T> {
     let (mut received, mut bytes) = (AlignedBuf::new(), [0; 4_096]);
     loop {
-        if let Scanned::Frame(frame) = scan(&received, body_max).map_err(io::Error::other)? {
+        if let Scanned::Frame(frame) = scan_frame(&received, body_max).map_err(io::Error::other)? {
             return parse(&frame).map_err(io::Error::other);
         }
         match stream.read(&mut bytes)? {

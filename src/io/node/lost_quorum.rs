@@ -6,7 +6,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, GroupId};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ForceError;
-use sunstar_reactor::{Effects, Offline, Survivor, VoterOverride};
+use sunstar_reactor::{Effects, OfflineCore, Survivor, VoterOverride};
 
 use super::core_start::reactor_config;
 use super::error::RunError;
@@ -111,7 +111,7 @@ impl OfflineNode {
         Ok(forced)
     }
 
-    fn recover(&self, core: CoreId) -> Result<Offline, RunError> {
+    fn recover(&self, core: CoreId) -> Result<OfflineCore, RunError> {
         let superblock = self.data_dir.superblock();
         let directory = self.data_dir.layout().core_dir(core.0);
         let progress = Progress::default();
@@ -119,7 +119,7 @@ impl OfflineNode {
             .map_err(|source| RunError::RecoverFiles { core, source })?;
         let config = reactor_config(&self.config, &superblock, &self.clock, core);
         let recovered = found.restore(core, &progress)?;
-        let offline = Offline::recover(config, recovered);
+        let offline = OfflineCore::recover(config, recovered);
         offline.map_err(|source| RunError::Recover { core, directory, source })
     }
 }

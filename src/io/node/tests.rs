@@ -11,7 +11,7 @@ use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_wal::SEGMENT_BYTES_MIN;
 use sunstar_wire::client::encode_open_session;
-use sunstar_wire::frame::{FrameKind, PROTOCOL_VERSION, Scanned, append_frame, scan};
+use sunstar_wire::frame::{FrameKind, PROTOCOL_VERSION, Scanned, append_frame, scan_frame};
 use sunstar_wire::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping,
 };
@@ -108,7 +108,8 @@ impl Connection {
     /// Returns the next frame, or `None` once the node has closed the connection.
     fn receive(&mut self) -> Option<AlignedBuf> {
         loop {
-            let scanned = scan(&self.received, HANDSHAKE_BODY_MAX).expect("the node speaks well");
+            let scanned =
+                scan_frame(&self.received, HANDSHAKE_BODY_MAX).expect("the node speaks well");
             if let Scanned::Frame(frame) = scanned {
                 let length = frame.bytes.len();
                 let copy = AlignedBuf::copy_of(frame.bytes);
@@ -136,7 +137,7 @@ impl Connection {
 
     fn hello_reply(&mut self) -> ClientHelloReply {
         let reply = self.receive().expect("answered");
-        with_frame(&reply, |frame| ClientHelloReply::parse(frame).expect("a reply"))
+        with_parsed_frame(&reply, |frame| ClientHelloReply::parse(frame).expect("a reply"))
     }
 
     fn greet_peer(&mut self, change: impl FnOnce(&mut PeerHello)) -> PeerHelloReply {
@@ -156,7 +157,7 @@ impl Connection {
         change(&mut hello);
         self.send(&encoded(|out| hello.encode(out)));
         let reply = self.receive().expect("answered");
-        with_frame(&reply, |frame| PeerHelloReply::parse(frame).expect("a reply"))
+        with_parsed_frame(&reply, |frame| PeerHelloReply::parse(frame).expect("a reply"))
     }
 
     fn is_closed(&mut self) -> bool {
@@ -170,8 +171,11 @@ fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     bytes
 }
 
-fn with_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&sunstar_wire::frame::Frame<'_>) -> T) -> T {
-    match scan(bytes, HANDSHAKE_BODY_MAX) {
+fn with_parsed_frame<T>(
+    bytes: &AlignedBuf,
+    read: impl FnOnce(&sunstar_wire::frame::Frame<'_>) -> T,
+) -> T {
+    match scan_frame(bytes, HANDSHAKE_BODY_MAX) {
         Ok(Scanned::Frame(frame)) => read(&frame),
         other => panic!("not a frame: {other:?}"),
     }
@@ -263,7 +267,7 @@ fn peer_incarnation_is_remembered_across_restarts() {
     assert_eq!((reply.refusal, reply.node, reply.smp), (None, NodeId(1), 2));
     connection.send(&encoded(|out| Ping { number: 5, ..Ping::default() }.encode(out)));
     let pong = connection.receive().expect("answered");
-    with_frame(&pong, |frame| {
+    with_parsed_frame(&pong, |frame| {
         assert_eq!(frame.kind, FrameKind::Pong);
         assert_eq!(Ping::parse(frame).expect("intact").number, 5);
     });

@@ -20,7 +20,7 @@ pub(super) struct Authentication {
     /// The user table and the log of denied requests, shared with the gateway.
     pub(super) acl: Rc<RefCell<Acl>>,
     /// The login of each socket of `Role::Client`.
-    pub(super) logins: Map<Token, NativeClient>,
+    pub(super) client_logins: Map<Token, NativeClient>,
     pub(super) handshakes: Handshakes,
 
     // The following fields are used on core 0 only.
@@ -63,7 +63,7 @@ impl Authentication {
             security: Arc::new(security.clone()),
             // The user table is considered outdated until the reactor's first turn reports the stored one.
             acl: Rc::new(Acl::new(security.auth_policy, Freshness::Outdated).into()),
-            logins: Map::default(),
+            client_logins: Map::default(),
             handshakes: Handshakes::default(),
             user_editor: Editor::new(acl_lookup, random),
             deferred_queries: Vec::new(),

@@ -177,7 +177,7 @@ impl Core {
         match self.log_in(credentials, address, "native") {
             Ok(login) => {
                 let client = NativeClient::new(&self.auth.acl.borrow(), login, address);
-                self.auth.logins.insert(token, client);
+                self.auth.client_logins.insert(token, client);
                 self.send(token, self.peering.client_reply(self.id, None));
             }
             Err(error) => {

@@ -202,10 +202,10 @@ impl Core {
         // Assume that a node that was never reached has as many cores as this one.
         let cores_of = |smp| u64::from(if smp == 0 { config.core_count() } else { smp });
         let demand = ClusterSize {
-            cores: config.core_count().into(),
+            local_cores: config.core_count().into(),
             other_nodes: self.peering.nodes().len() as u64,
             remote_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
-            groups: self.peering.map().groups.len() as u64,
+            group_count: self.peering.map().groups.len() as u64,
             connects_per_node: self.reactor.cluster_version().rules().relays_hang_ups(),
         };
         FdBudget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)

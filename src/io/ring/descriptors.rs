@@ -37,11 +37,11 @@ const HANDSHAKE_LIMIT_MIN: u64 = 8;
 /// The cluster dimensions that determine how many descriptors a node needs internally.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClusterSize {
-    pub(super) cores: u64,
+    pub(super) local_cores: u64,
     pub(super) other_nodes: u64,
     /// The cores of all other nodes together.
     pub(super) remote_cores: u64,
-    pub(super) groups: u64,
+    pub(super) group_count: u64,
     /// Whether gateways have two connections to each node, rather than one to each core.
     pub(super) connects_per_node: bool,
 }
@@ -63,7 +63,13 @@ impl FdBudget {
     /// Allocates `limit` descriptors. The reserves are worst-case estimates, so under a low limit each is capped to
     /// leave descriptors for clients.
     pub(super) fn new(limit: u64, demand: ClusterSize) -> Self {
-        let ClusterSize { cores, other_nodes, remote_cores, groups, connects_per_node } = demand;
+        let ClusterSize {
+            local_cores: cores,
+            other_nodes,
+            remote_cores,
+            group_count,
+            connects_per_node,
+        } = demand;
         let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores);
         // Count the (core, node) pairs between this node and all others, in both directions.
         let ends = cores * other_nodes + remote_cores;
@@ -71,8 +77,8 @@ impl FdBudget {
         // A core communicates with its counterpart, and with other cores if groups exchange slots or nodes differ in
         // core count.
         let links =
-            JOIN_CONNECTIONS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + groups);
-        let direct = cores * remote_cores.min(groups) + remote_cores * cores.min(groups);
+            JOIN_CONNECTIONS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
+        let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
         let forwards = if connects_per_node { direct.min(2 * ends) } else { direct };
         let files = (FILES_PER_NODE + FILES_PER_CORE * cores).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTIONS.min(spare / 16));
@@ -161,10 +167,10 @@ mod tests {
     use super::*;
 
     const CLUSTER_SIZE: ClusterSize = ClusterSize {
-        cores: 6,
+        local_cores: 6,
         other_nodes: 2,
         remote_cores: 12,
-        groups: 18,
+        group_count: 18,
         connects_per_node: true,
     };
 
@@ -183,9 +189,15 @@ mod tests {
 
     #[test]
     fn thirty_large_nodes_leave_most_descriptors_to_clients() {
-        let (cores, other_nodes) = (32, 29);
-        let remote_cores = other_nodes * cores;
-        let large = ClusterSize { cores, other_nodes, remote_cores, groups: 960, ..CLUSTER_SIZE };
+        let (local_cores, other_nodes) = (32, 29);
+        let remote_cores = other_nodes * local_cores;
+        let large = ClusterSize {
+            local_cores,
+            other_nodes,
+            remote_cores,
+            group_count: 960,
+            ..CLUSTER_SIZE
+        };
         assert!(FdBudget::new(65_536, large).clients_max > 50_000);
         let per_core = ClusterSize { connects_per_node: false, ..large };
         assert!(FdBudget::new(65_536, per_core).clients_max < 25_000);

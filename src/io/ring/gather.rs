@@ -40,14 +40,14 @@ pub(super) struct RequestPattern {
 /// Batches one core's requests into replication rounds. `C` identifies a connection.
 #[derive(Debug)]
 pub(super) struct RequestBatcher<C> {
-    delayed: DelayedRequests<C>,
+    delayed_requests: DelayedRequests<C>,
     /// The replication round being collected, timed from its first request.
     next_round: Round,
     /// Whether the next round has a request that must not be delayed.
     has_urgent: bool,
     /// The previous replication round, with its start time and the number of unanswered clients.
     in_flight_round: Round,
-    replies: ReplyBatch,
+    reply_batch: ReplyBatch,
     round_time: RoundTime,
     /// The moving average of the time between requests.
     request_interval: RoundTime,
@@ -80,15 +80,21 @@ struct ReplyBatch {
 
 impl<C: Copy> RequestBatcher<C> {
     pub(super) fn new() -> Self {
-        let (delayed, in_flight_round, replies, round_time, request_interval, last_request_at) =
-            Default::default();
+        let (
+            delayed_requests,
+            in_flight_round,
+            reply_batch,
+            round_time,
+            request_interval,
+            last_request_at,
+        ) = Default::default();
         let next_round = Round { number: 1, ..in_flight_round };
         Self {
-            delayed,
+            delayed_requests,
             next_round,
             has_urgent: false,
             in_flight_round,
-            replies,
+            reply_batch,
             round_time,
             request_interval,
             last_request_at,
@@ -105,13 +111,16 @@ impl<C: Copy> RequestBatcher<C> {
             self.round_time.note(now.since(habit.last_request_at));
         }
         if habit.last_reply.is_none() {
-            if self.replies.awaited_clients == 0 || now >= self.replies.deadline {
+            if self.reply_batch.awaited_clients == 0 || now >= self.reply_batch.deadline {
                 let deadline = now + Micros(self.round_time.get().0 / 2);
-                self.replies =
-                    ReplyBatch { number: self.replies.number + 1, awaited_clients: 0, deadline };
+                self.reply_batch = ReplyBatch {
+                    number: self.reply_batch.number + 1,
+                    awaited_clients: 0,
+                    deadline,
+                };
             }
-            self.replies.awaited_clients += u32::from(habit.is_closed_loop());
-            habit.last_reply = Some((now, self.replies.number));
+            self.reply_batch.awaited_clients += u32::from(habit.is_closed_loop());
+            habit.last_reply = Some((now, self.reply_batch.number));
         }
     }
 
@@ -128,11 +137,11 @@ impl<C: Copy> RequestBatcher<C> {
         let per_round = if habit.last_reply.is_none() { 1 } else { 2 };
         self.record_request(now, habit);
         let is_crowded = self.is_high_load(per_round);
-        let fits = self.delayed.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
+        let fits = self.delayed_requests.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
         self.has_urgent =
             !((habit.is_closed_loop() || is_crowded) && fits && self.deadline() > now);
         if !self.has_urgent {
-            self.delayed.push(client, request);
+            self.delayed_requests.push(client, request);
         }
         !self.has_urgent
     }
@@ -150,12 +159,12 @@ impl<C: Copy> RequestBatcher<C> {
     }
 
     pub(super) const fn delayed_requests(&mut self) -> &mut DelayedRequests<C> {
-        &mut self.delayed
+        &mut self.delayed_requests
     }
 
     /// Returns the event loop's wait parameters while requests are expected or delayed.
     pub(super) fn wait_hint(&self, now: Time) -> Option<WaitParams> {
-        let ReplyBatch { awaited_clients, deadline, .. } = self.replies;
+        let ReplyBatch { awaited_clients, deadline, .. } = self.reply_batch;
         // Wake only when all expected requests have arrived, since replication waits for them anyway.
         let expects_many = awaited_clients > 1
             && deadline > now
@@ -172,8 +181,8 @@ impl<C: Copy> RequestBatcher<C> {
         // Count a client's frames as one request if they arrive at the same time.
         let is_new = habit.last_request_at != now;
         if let Some((at, wave)) = habit.last_reply.take() {
-            self.replies.awaited_clients -=
-                u32::from(wave == self.replies.number && habit.is_closed_loop());
+            self.reply_batch.awaited_clients -=
+                u32::from(wave == self.reply_batch.number && habit.is_closed_loop());
             let absence = now.since(at);
             let is_prompt = absence <= at.since(habit.last_request_at)
                 || absence <= THINK_TIME_MAX && self.is_high_load(2);
@@ -200,10 +209,10 @@ impl<C: Copy> RequestBatcher<C> {
     /// Returns when the next replication round starts if no further event occurs.
     fn deadline(&self) -> Time {
         let latest = self.next_round.started_at + RoundTime::HOLD_MAX;
-        match (self.in_flight_round.client_count, self.replies.awaited_clients) {
+        match (self.in_flight_round.client_count, self.reply_batch.awaited_clients) {
             _ if self.has_urgent || !self.are_rounds_short() => Time(0),
             (0, 0) => Time(0),
-            (0, _) => latest.min(self.replies.deadline),
+            (0, _) => latest.min(self.reply_batch.deadline),
             // Bound the wait, because a client may have disconnected or its group may be stuck.
             _ => latest.min(self.in_flight_round.started_at + Micros(4 * self.round_time.get().0)),
         }

@@ -64,7 +64,7 @@ impl Core {
             return self.pump_peering();
         };
         let waiting = self.sockets.get(token).map_or(0, super::socket::Socket::unsent_bytes);
-        let is_full = self.sockets.buffers.is_link_full(waiting, self.peering.link_count());
+        let is_full = self.sockets.buffer_totals.is_link_full(waiting, self.peering.link_count());
         if waiting + bytes.len() <= UNSENT_BYTES_MAX && !is_full {
             self.send(token, bytes);
         }

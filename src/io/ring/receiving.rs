@@ -5,7 +5,7 @@ use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME
 use sunstar_peering::{Ending, check_batch, check_request};
 use sunstar_reactor::Input;
 use sunstar_resp::FrameDecision;
-use sunstar_wire::frame::{Frame, Scanned, scan};
+use sunstar_wire::frame::{Frame, Scanned, scan_frame};
 
 use super::core::Core;
 use super::encryption::HANDSHAKES_PER_TURN;
@@ -152,7 +152,7 @@ impl Core {
                     HANDSHAKE_BODY_MAX
                 }
             };
-            match scan(rest, body_max)? {
+            match scan_frame(rest, body_max)? {
                 Scanned::Incomplete { needed } => {
                     socket.buffer_partial(std::mem::take(&mut rest), needed);
                 }
@@ -199,7 +199,7 @@ impl Core {
     }
 
     fn authorize_frame(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
-        let client = &self.auth.logins[&token];
+        let client = &self.auth.client_logins[&token];
         let screened = if client.needs_no_check() {
             FrameDecision::Allowed
         } else {

@@ -64,7 +64,7 @@ impl RespListener {
             client_address: client_address.unwrap_or_default(),
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
             proxies: resp.forwards_commands,
-            timeout: COMMAND_TIMEOUT,
+            command_timeout: COMMAND_TIMEOUT,
             seed: wall_offset ^ u64::from(core).rotate_left(32),
             started_at: node.clock.now(),
             wall_offset,

@@ -29,7 +29,7 @@ impl Core {
             let notices = self.metrics.request_tracker.record_replies(self.now, connection, &bytes);
             let answers = trusted_frames(&bytes).count() - notices;
             socket.pending_replies = socket.pending_replies.saturating_sub(answers);
-            bytes = self.auth.logins[&token].conceal_sessions(bytes);
+            bytes = self.auth.client_logins[&token].conceal_sessions(bytes);
         }
         self.send(token, bytes);
     }
@@ -108,7 +108,7 @@ impl Core {
 
     /// Closes the clients with the largest buffers until the total is within the limit.
     pub(super) fn enforce_buffer_limit(&mut self) {
-        while self.sockets.buffers.client_bytes() > self.client_bytes_max
+        while self.sockets.buffer_totals.client_bytes() > self.client_bytes_max
             && let Some((token, held)) = self.sockets.heaviest_client()
         {
             self.close(token, &CloseReason::BufferLimit(held));
@@ -151,7 +151,7 @@ impl Core {
                 .for_each(|_| listener.transport.gateway.on_reply_written(ConnectionId(token.0)));
         }
         self.auth.handshakes.end(token);
-        self.auth.logins.remove(&token);
+        self.auth.client_logins.remove(&token);
         self.metrics.record_close(token, role, reason);
         // Health checks connect to any port and disconnect at once, which deserves no warning.
         let is_stranger = matches!(role, Role::Arriving(_)) || self.peering.awaits_handshake(token);

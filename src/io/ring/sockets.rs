@@ -37,7 +37,7 @@ pub(super) struct Sockets {
     dirty_clients: Vec<Token>,
     /// Sockets that may have buffered input ready to process.
     input_ready: Vec<Token>,
-    pub(super) buffers: BufferTotals,
+    pub(super) buffer_totals: BufferTotals,
 }
 
 struct TableEntry {
@@ -176,7 +176,7 @@ impl Sockets {
         if self.len() >= max {
             return Err(io::Error::other(format!("{max} connections on this core")));
         }
-        let socket = Some(Socket::new(handed, role, self.buffers.track(role))?);
+        let socket = Some(Socket::new(handed, role, self.buffer_totals.track(role))?);
         let number = self.free_indexes.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);
             self.entries.push(TableEntry { token, is_dirty: false, socket: None });

@@ -29,10 +29,13 @@ impl Core {
             listener.transport.gateway.set_acl(&self.auth.acl);
         }
         for token in self.sockets.matching_tokens(|socket| socket.role == Role::Client) {
-            let renewed =
-                self.auth.logins.get(&token).and_then(|it| it.refresh(&self.auth.acl.borrow()));
+            let renewed = self
+                .auth
+                .client_logins
+                .get(&token)
+                .and_then(|it| it.refresh(&self.auth.acl.borrow()));
             match renewed {
-                Some(client) => _ = self.auth.logins.insert(token, client),
+                Some(client) => _ = self.auth.client_logins.insert(token, client),
                 None => self.close(token, &CloseReason::UserRevoked),
             }
         }

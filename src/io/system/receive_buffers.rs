@@ -13,7 +13,7 @@ use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 
-pub(super) const GROUP_ID: u16 = 0;
+pub(super) const BUFFER_GROUP_ID: u16 = 0;
 /// The number of receive buffers. Their entry list fills one page, the only locked memory that they need.
 const COUNT: u16 = 256;
 /// Bytes of a buffer. Not a power of two, or the starts of all buffers would compete for the same
@@ -39,7 +39,12 @@ impl ReceiveBuffers {
         let memory = map_anonymous(usize::from(COUNT) * usize::from(BUFFER_BYTES))?;
         // SAFETY: the list is page-aligned, has `COUNT` entries and is never freed.
         unsafe {
-            ring.submitter().register_buf_ring_with_flags(ring_entries as u64, COUNT, GROUP_ID, 0)
+            ring.submitter().register_buf_ring_with_flags(
+                ring_entries as u64,
+                COUNT,
+                BUFFER_GROUP_ID,
+                0,
+            )
         }?;
         let mut buffers = Self { ring_entries, memory, tail: 0 };
         (0..COUNT).for_each(|id| buffers.provide(id));

@@ -20,7 +20,7 @@ use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode};
 use super::calls;
 use super::failure::die;
 use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams};
-use super::receive_buffers::{Buffer, GROUP_ID, ReceiveBuffers};
+use super::receive_buffers::{BUFFER_GROUP_ID, Buffer, ReceiveBuffers};
 
 /// The optional `io_uring` features, newer than Linux 5.11, that a ring uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ impl Uring {
         let entry = match interest {
             Interest::Readable => opcode::PollAdd::new(fd, libc::POLLIN as u32).build(),
             Interest::Writable => opcode::PollAdd::new(fd, libc::POLLOUT as u32).build(),
-            Interest::Receive => opcode::RecvMulti::new(fd, GROUP_ID).build(),
+            Interest::Receive => opcode::RecvMulti::new(fd, BUFFER_GROUP_ID).build(),
         };
         self.push(&entry.user_data(user_data(interest as u64, tag)));
     }

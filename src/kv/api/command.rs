@@ -112,7 +112,7 @@ pub(crate) fn locate_call_key(slot: Slot, call: &[u8]) -> Location {
     let call = sources::split(call).map_or(call, |(_, rest)| rest);
     let within = split_locked_call(call).map(|(_, rest)| rest).or_else(|| strip_age_prefix(call));
     let call = within.or_else(|| strip_local_prefix(call)).unwrap_or(call);
-    Location::guess(slot, strip_script_header(call).unwrap_or(call))
+    Location::guess_from_call(slot, strip_script_header(call).unwrap_or(call))
 }
 
 /// Strips `RUN flags grants function source` from a script call, so that it starts at the key count.

@@ -24,8 +24,12 @@ pub(crate) struct Call<'a> {
 impl<'a> Call<'a> {
     #[inline]
     pub(crate) fn resolve(space: &Keyspace<'_>, args: &'a [&'a [u8]]) -> Self {
-        let (scope, args) = space.split_scope(args);
-        Self { scope, args, command: Command::from_call(args).filter(|it| space.supports(it)) }
+        let (scope, args) = space.split_scope_prefix(args);
+        Self {
+            scope,
+            args,
+            command: Command::from_call(args).filter(|it| space.supports_command(it)),
+        }
     }
 
     /// Returns the keys that the command names; none if it is unknown.
@@ -64,7 +68,7 @@ impl<'a> Call<'a> {
             }
             _ => self.command,
         };
-        command.is_some_and(|it| it.has(Flags::BLOCKING) && space.supports(it))
+        command.is_some_and(|it| it.has(Flags::BLOCKING) && space.supports_command(it))
     }
 
     /// Returns whether a call is read-only, and so needs no log entry. A command from a later cluster version also

@@ -83,7 +83,7 @@ pub(crate) struct Keyspace<'a> {
     /// Whether a remote or locked key rolls the call back, so the client can rerun it as a cross-group transaction.
     pub(crate) may_cross_groups: bool,
     /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's primary slot.
-    pub(crate) remote: Option<Box<RemoteCalls>>,
+    pub(crate) remote_calls: Option<Box<RemoteCalls>>,
     /// During a trial run at a gateway: the state that the dispatcher needs to fetch keys (`commands/rehearsal`).
     pub(crate) trial_run_state: Option<Box<dyn Any>>,
     /// The slot range to which keyspace-wide commands are restricted during a transaction step.
@@ -188,7 +188,7 @@ impl<'a> Keyspace<'a> {
             string_max: usize::MAX,
             staged_value: None,
             may_cross_groups: false,
-            remote: None,
+            remote_calls: None,
             trial_run_state: None,
             slot_range: None,
             reply_header_len: 0,
@@ -219,13 +219,16 @@ impl<'a> Keyspace<'a> {
     }
 
     #[inline]
-    pub(crate) fn supports(&self, command: &Command) -> bool {
+    pub(crate) fn supports_command(&self, command: &Command) -> bool {
         self.rules().knows_commands_of(command.version)
     }
 
     /// Splits a call into its scope prefix and its command. Before cluster version 3, the prefix is an unknown command.
     #[inline]
-    pub(crate) fn split_scope<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
+    pub(crate) fn split_scope_prefix<'c, 'd>(
+        &self,
+        args: &'c [&'d [u8]],
+    ) -> (Scope, &'c [&'d [u8]]) {
         if self.rules().has_databases() { self.scope.enter(args) } else { (self.scope, args) }
     }
 
@@ -234,7 +237,7 @@ impl<'a> Keyspace<'a> {
         self.check_key_length(key)?;
         match Slot::of_key(key) {
             slot if slot == self.slot => Ok(()),
-            _ if !self.scope.is_across || self.remote.is_some() => Err(CROSS_SLOT),
+            _ if !self.scope.is_across || self.remote_calls.is_some() => Err(CROSS_SLOT),
             slot => self.check_slot_served(slot),
         }
     }

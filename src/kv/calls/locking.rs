@@ -111,7 +111,7 @@ impl Keyspace<'_> {
     /// Fails unless every key of the database is in scope, and may be read.
     pub(crate) fn check_all_slots_readable(&self) -> Outcome {
         let (tables, key) = (self.tables(), KeyLock::of_all_slots(LockMode::Shared));
-        if !(self.scope.is_across && tables.has_all_slots()) || self.remote.is_some() {
+        if !(self.scope.is_across && tables.has_all_slots()) || self.remote_calls.is_some() {
             return Err(Failure::SlotNotServed);
         }
         match tables.has_locked_slots() {

@@ -34,7 +34,7 @@ impl Keyspace<'_> {
         if !self.charges_working_memory() {
             return 0;
         }
-        let remote = self.remote.as_ref().map_or(0, |remote| remote.memory_bytes());
+        let remote = self.remote_calls.as_ref().map_or(0, |remote| remote.memory_bytes());
         (self.working_bytes + remote).saturating_sub(UNCOUNTED_WORKING_BYTES)
     }
 

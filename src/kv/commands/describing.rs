@@ -32,12 +32,15 @@ impl Operation<'_> {
             Self::Compare { .. } => "compare",
             Self::Call { call, .. } => return describe_each([call].into_iter(), 0),
         };
-        format!("{name} \"{}\"", escape(self.key()))
+        format!("{name} \"{}\"", escape_truncated(self.key()))
     }
 }
 
 fn describe_each<'a>(calls: impl Iterator<Item = &'a [u8]>, depth: u32) -> String {
-    join(calls.map(|call| describe_call(&arguments_of(call).unwrap_or_default(), depth + 1)), ", ")
+    join_truncated(
+        calls.map(|call| describe_call(&arguments_of(call).unwrap_or_default(), depth + 1)),
+        ", ",
+    )
 }
 
 /// Describes a call, skipping the envelopes that gateways wrap around a client's command.
@@ -47,12 +50,14 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
         _ if depth > DEPTH_MAX => "...".to_owned(),
         [] => "a malformed call".to_owned(),
         _ if let Some(envelope) = Envelope::read(all) => describe_envelope(&envelope, all, depth),
-        [name @ (STAGE | b"BLOCK"), step, ..] => format!("{} {}", escape(name), escape(step)),
+        [name @ (STAGE | b"BLOCK"), step, ..] => {
+            format!("{} {}", escape_truncated(name), escape_truncated(step))
+        }
         [b"EXEC", rest @ ..] => {
             let calls = split_exec_args(rest).unwrap_or_default().1.iter();
             format!("EXEC: {}", describe_each(calls.copied(), depth))
         }
-        [name, ..] => describe_command(all).unwrap_or_else(|| escape(name)),
+        [name, ..] => describe_command(all).unwrap_or_else(|| escape_truncated(name)),
     };
     append_database(what, scope)
 }
@@ -71,7 +76,7 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
         }
         Envelope::BlockingWait { step: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
         Envelope::BlockingWait { step, call, .. } => {
-            return format!("BLOCK {}: {}", escape(step), inner(call));
+            return format!("BLOCK {}: {}", escape_truncated(step), inner(call));
         }
         Envelope::SharedCalls(calls) => return describe_each(calls.iter().copied(), depth),
         Envelope::Step(StepCall::Try { call, .. }) => inner(call),
@@ -84,10 +89,12 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
             let writes = plans.into_iter().filter_map(|plan| arguments_of(plan)?.get(3).copied());
             describe_all(&writes.collect::<Vec<_>>().concat())
         }
-        Envelope::Step(_) => return join(all.iter().take(2).map(|word| escape(word)), " "),
-        _ => return escape(all[0]),
+        Envelope::Step(_) => {
+            return join_truncated(all.iter().take(2).map(|word| escape_truncated(word)), " ");
+        }
+        _ => return escape_truncated(all[0]),
     };
-    format!("CROSS {}: {content}", escape(all[1 + usize::from(all[1] == GROUPED)]))
+    format!("CROSS {}: {content}", escape_truncated(all[1 + usize::from(all[1] == GROUPED)]))
 }
 
 /// Describes the requests of a prepared slot.
@@ -97,7 +104,7 @@ pub(super) fn describe_all(mut requests: &[u8]) -> String {
         let (scope, all) = Scope::default().enter(&args);
         Some(append_database(describe_command(all)?, scope))
     };
-    join(std::iter::from_fn(|| take_argument(&mut requests)).filter_map(describe), ", ")
+    join_truncated(std::iter::from_fn(|| take_argument(&mut requests)).filter_map(describe), ", ")
 }
 
 /// Describes one command. `None` for the check of a watched key, which changes no key.
@@ -106,20 +113,22 @@ fn describe_command(all: &[&[u8]]) -> Option<String> {
     let command = Command::from_call(all).filter(|it| it.arity_ok(all.len()))?;
     let name = match command.id {
         Id::CALL_EXEC => return None,
-        Id::CALL_KEYSPACE => return Some(join(all[1..].iter().map(|word| escape(word)), " ")),
+        Id::CALL_KEYSPACE => {
+            return Some(join_truncated(all[1..].iter().map(|word| escape_truncated(word)), " "));
+        }
         Id::CALL_RUN | Id::CALL_RUN_RO if all[3].is_empty() => "EVAL".to_owned(),
-        Id::CALL_RUN | Id::CALL_RUN_RO => format!("FCALL {}", escape(all[3])),
-        _ => escape(all[0]),
+        Id::CALL_RUN | Id::CALL_RUN_RO => format!("FCALL {}", escape_truncated(all[3])),
+        _ => escape_truncated(all[0]),
     };
-    let keys = Args { command, all }.keys().map(|key| format!("\"{}\"", escape(key)));
-    Some(format!("{name} {}", join(keys, " ")).trim_end().to_owned())
+    let keys = Args { command, all }.keys().map(|key| format!("\"{}\"", escape_truncated(key)));
+    Some(format!("{name} {}", join_truncated(keys, " ")).trim_end().to_owned())
 }
 
 fn append_database(what: String, scope: Scope) -> String {
     if scope.database == 0 { what } else { format!("{what} in database {}", scope.database) }
 }
 
-fn join(mut items: impl Iterator<Item = String>, between: &str) -> String {
+fn join_truncated(mut items: impl Iterator<Item = String>, between: &str) -> String {
     let mut named: Vec<_> = items.by_ref().take(LISTED_ITEMS_MAX).collect();
     named.extend(
         Some(items.count()).filter(|&more| more > 0).map(|more| format!("and {more} more")),
@@ -127,7 +136,7 @@ fn join(mut items: impl Iterator<Item = String>, between: &str) -> String {
     named.join(between)
 }
 
-fn escape(word: &[u8]) -> String {
+fn escape_truncated(word: &[u8]) -> String {
     let (head, rest) = word.split_at(word.len().min(KEY_BYTES_MAX));
     format!("{}{}", head.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }

@@ -29,10 +29,10 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     space.adds_data |= adds_data(space, command);
     if let Err(failure) = args.keys().try_for_each(|key| space.check_key(key)) {
         return match args.id() {
-            _ if space.remote.is_none() => Err(failure),
+            _ if space.remote_calls.is_none() => Err(failure),
             Id::CALL_RUN | Id::CALL_RUN_RO => handler(space, args, reply),
             id if id.is_keyed() || matches!(id, Id::CALL_MEMORY | Id::CALL_OBJECT) => {
-                elsewhere::run(space, args, reply)
+                elsewhere::run_cross_slot(space, args, reply)
             }
             _ => Err(failure),
         };
@@ -104,8 +104,8 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_COUNTSLOTS => slots::count_slots,
         CallCommand::CALL_EXEC => exec::exec,
         CallCommand::CALL_FLUSHSLOT => slots::flush,
-        CallCommand::CALL_KEYSPACE => everywhere::handle,
-        CallCommand::CALL_KEYSSLOT => slots::keys,
+        CallCommand::CALL_KEYSPACE => everywhere::handle_keyspace_call,
+        CallCommand::CALL_KEYSSLOT => slots::list_slot_keys,
         CallCommand::CALL_LOADSLOT => load::load_slot,
         CallCommand::CALL_MEMORY => keys::memory_usage,
         CallCommand::CALL_OBJECT => keys::object,
@@ -117,12 +117,12 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_RUN | CallCommand::CALL_RUN_RO => scripts::run_script,
         CallCommand::CALL_SCANSLOT => slots::scan,
         CallCommand::CALL_SCANSLOTS => slots::scan_slots,
-        CallCommand::CALL_SESSION => once::session,
+        CallCommand::CALL_SESSION => once::handle_session,
         CallCommand::CALL_SLOTHASH => load::slot_hash,
         CallCommand::CALL_STOPPED => scripts::ms_since_stop,
         CallCommand::CALL_SWAPSLOTS => slots::swap_slots,
         CallCommand::CALL_UNWATCH => watch::unwatch,
-        CallCommand::CALL_VERSION => watch::version,
+        CallCommand::CALL_VERSION => watch::reply_key_versions,
         CallCommand::CALL_WATCH => watch::watch,
     }
 }

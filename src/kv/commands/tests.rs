@@ -82,7 +82,7 @@ impl Host {
     fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> String {
         let answer = self.apply(call_op(&call_of(args)));
         assert_eq!(answer.status, Status::Ok);
-        text(&answer.reply.expect("a call has a reply"))
+        reply_text(&answer.reply.expect("a call has a reply"))
     }
 
     /// Runs a command given as space-separated words, and returns its reply.
@@ -102,7 +102,7 @@ impl Host {
     /// Runs a command as a read outside the log, and returns its status and reply.
     fn read(&self, words: &str) -> (Status, String) {
         let (status, reply) = self.machine.call(slot(), &encode(words)).expect("served");
-        (status, text(&reply))
+        (status, reply_text(&reply))
     }
 
     fn eval(&mut self, source: &str) -> String {
@@ -129,7 +129,7 @@ impl Host {
         assert_eq!(self.machine.data_size(), self.machine.recomputed_data_size());
     }
 
-    fn restored(&self) -> Self {
+    fn clone_via_snapshot(&self) -> Self {
         let machine = self.machine.clone_via_snapshot(64);
         assert_eq!(machine.state_hash(), self.machine.state_hash());
         assert_eq!(machine.bytes(), self.machine.bytes());
@@ -160,7 +160,7 @@ fn transaction(since: u64) -> Transaction {
     Transaction { since, nonce: since, home: slot(), fence: 0, lease_ms: 100, joins: 0 }
 }
 
-fn script(source: &str) -> Vec<u8> {
+fn script_call(source: &str) -> Vec<u8> {
     call_of(["RUN", "", "", "", source, "0"])
 }
 
@@ -170,7 +170,7 @@ fn slot() -> Slot {
 }
 
 /// Formats a reply on one line, with spaces for line endings.
-fn text(reply: &[u8]) -> String {
+fn reply_text(reply: &[u8]) -> String {
     String::from_utf8_lossy(reply).replace("\r\n", " ").trim_end().to_owned()
 }
 
@@ -391,7 +391,7 @@ fn expired_keys_vanish_at_once_and_are_removed_incrementally() {
     assert!((1..=1_000 - 512).contains(&host.machine.key_count()), "{}", host.machine.key_count());
     assert_eq!(host.machine.get(b"{t}999"), Ok(None));
     assert_eq!(host.read("KEYSSLOT 10"), (Status::Ok, "*0".to_owned()));
-    let mut restored = host.restored();
+    let mut restored = host.clone_via_snapshot();
     for host in [&mut host, &mut restored] {
         (0..5).for_each(|_| assert_eq!(host.send("EXISTS {t}1"), ":0"));
         assert_eq!(host.machine.key_count(), 0);
@@ -411,7 +411,7 @@ fn absolute_expiries_use_the_logged_clock_offset() {
     assert_eq!(host.send("PTTL {t}new"), ":200");
     assert_eq!(host.send("PEXPIRETIME {t}new"), ":15200");
     assert_eq!(host.send("PEXPIREAT {t}new 15300"), ":1");
-    assert_eq!(host.restored().send("PEXPIRETIME {t}new"), ":15300");
+    assert_eq!(host.clone_via_snapshot().send("PEXPIRETIME {t}new"), ":15300");
     assert_eq!(host.send("SET {t}past x EXAT 1"), "+OK");
     assert_eq!(host.send("EXISTS {t}past"), ":0");
     host.check_invariants();
@@ -530,7 +530,7 @@ fn once_executes_each_sequence_number_once() {
     assert_eq!(host.send("COUNTSLOT"), ":1");
     assert_eq!(host.send("KEYSSLOT 10"), "*1 $4 {t}a");
     assert_eq!(host.send("EXISTS {t}a"), ":1");
-    let mut restored = host.restored();
+    let mut restored = host.clone_via_snapshot();
     assert_eq!(restored.send(&once(3)), ":2");
     for seq in 5..200 {
         host.send(&once(seq));
@@ -611,7 +611,7 @@ fn scan_across_slots_returns_each_key_once() {
     let read = |slot: u16, words: &str| {
         let slot = Slot::new(slot).expect("not the end");
         let (_, reply) = host.machine.call(slot, &encode(words)).expect("served");
-        text(&reply)
+        reply_text(&reply)
     };
     let (mut slot, mut cursor, mut met) = (0, 0, Vec::new());
     while slot < SLOT_COUNT {
@@ -644,7 +644,7 @@ fn random_commands_match_the_model_and_replicas_agree() {
         let mut rng = fastrand::Rng::with_seed(seed);
         // The model maps each key to its value and its expiry, 0 for none.
         let (mut host, mut model) = (Host::new(), BTreeMap::<String, (String, u64)>::new());
-        let mut copy = host.restored();
+        let mut copy = host.clone_via_snapshot();
         let token = open_token(&mut host);
         assert_eq!(open_token(&mut copy), token);
         for step in 0..1_500 {
@@ -710,7 +710,7 @@ fn random_commands_match_the_model_and_replicas_agree() {
             assert_eq!(hash, host.machine.state_hash(), "seed {seed}: {words}");
             if step % 50 == 0 {
                 host.check_invariants();
-                copy = host.restored();
+                copy = host.clone_via_snapshot();
             }
         }
     }
@@ -725,7 +725,7 @@ fn dump_and_restore_exist_from_the_third_version_on() {
     assert!(old.send("DUMP {t}a").starts_with("-ERR unknown command 'DUMP'"));
     let mut host = Host::new();
     assert_eq!(host.call(&restore), "+OK");
-    assert_eq!(host.read("DUMP {t}a").1, format!("$17 {}", text(&payload)));
+    assert_eq!(host.read("DUMP {t}a").1, format!("$17 {}", reply_text(&payload)));
     host.assert_replies(
         "PTTL {t}a => :500
          RESTORE {t}a 0 x => -BUSYKEY Target key name already exists.

@@ -31,7 +31,7 @@ impl LockRequester {
     /// Returns the lock that prevents this requester from using a key, if any.
     #[inline]
     pub(crate) fn blocking_lock(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
-        let found = find(tables, key, |lock| match lock.kind {
+        let found = find_conflicting_lock(tables, key, |lock| match lock.kind {
             LockKind::Reserved => self.priority.is_none_or(|own| lock.age_order < own),
             kind => kind.is_granted() && Some(lock.owner) != self.owner,
         });
@@ -65,7 +65,7 @@ pub(crate) fn dummy_key_lock(slot: Slot) -> KeyLock {
 
 /// Returns the first lock accepted by `counts` that conflicts with `key`, and the overlapping part of `key`.
 #[inline]
-pub(crate) fn find<'a>(
+pub(crate) fn find_conflicting_lock<'a>(
     tables: &'a SlotTables,
     key: KeyLock,
     counts: impl Fn(&Lock) -> bool,
@@ -127,5 +127,6 @@ fn is_locked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> b
 /// Returns whether a transaction may be about to create or remove a key of the slot.
 pub(crate) fn has_prepared_writes(tables: &SlotTables, slot: Slot) -> bool {
     let all = KeyLock::of_slot(slot, LockMode::Shared);
-    tables.has_locks() && find(tables, all, |lock| lock.kind == LockKind::Prepared).is_some()
+    tables.has_locks()
+        && find_conflicting_lock(tables, all, |lock| lock.kind == LockKind::Prepared).is_some()
 }

@@ -3,7 +3,7 @@
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::SlotTables;
 
-use super::conflicts::{dummy_key_lock, find};
+use super::conflicts::{dummy_key_lock, find_conflicting_lock};
 use crate::state::transactions::transaction_of;
 
 /// Checks that the lock table is consistent with itself and with its records.
@@ -36,7 +36,8 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
 fn check_exclusion(tables: &SlotTables, lock: &Lock) {
     let placeholder = dummy_key_lock(lock.home_slot);
     for &key in lock.keys.iter().filter(|&&key| key != placeholder) {
-        let rival = find(tables, key, |it| it.kind == lock.kind && it.owner != lock.owner);
+        let rival =
+            find_conflicting_lock(tables, key, |it| it.kind == lock.kind && it.owner != lock.owner);
         // Ignore the dummy key that keyless transactions lock: a whole-slot lock may overlap it without a real conflict.
         let rival = rival.filter(|(it, _)| !it.keys.contains(&placeholder));
         assert!(rival.is_none(), "{lock:?} shares a key with {rival:?}");

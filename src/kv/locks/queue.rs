@@ -13,7 +13,7 @@ use sunstar_store::table::{Location, Name};
 use sunstar_txn::encoding::take_word;
 use sunstar_txn::locks::{FREE, OVERDUE_PREFIX, WAITING_PREFIX, WaitNotice};
 
-use super::conflicts::{Conflict, find, lock_for};
+use super::conflicts::{Conflict, find_conflicting_lock, lock_for};
 use super::leases;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::transactions::is_lease_expired;
@@ -88,7 +88,7 @@ impl QueuePosition {
     pub(crate) fn blocker(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         tables
             .has_waiters()
-            .then(|| find(tables, key, |place| self.is_behind(place)))?
+            .then(|| find_conflicting_lock(tables, key, |place| self.is_behind(place)))?
             .map(|(lock, key)| Conflict::from_lock(lock, key))
     }
 }
@@ -109,7 +109,7 @@ pub(crate) fn enqueue(
     let arrival = earlier.map_or(arrival, |place| place.age_order);
     match earlier {
         Some(place) if kind == LockKind::QueuedCommand => {
-            wanted.keys = blockers(tables, place).map(|it| it.0).collect();
+            wanted.keys = blocked_keys(tables, place).map(|it| it.0).collect();
         }
         Some(place) => wanted.keys.extend(&place.keys),
         None => {}
@@ -119,7 +119,7 @@ pub(crate) fn enqueue(
     let name = kind.name(ticket, arrival, &wanted.keys);
     leases::put(tables, keeper, &name, &wanted.awaited_owner.to_le_bytes(), LEASE_MS);
     let place = find_entry(tables, keeper, ticket).expect("it was just stored");
-    let Some(is_overdue) = blockers(tables, place).map(|it| it.1).max() else {
+    let Some(is_overdue) = blocked_keys(tables, place).map(|it| it.1).max() else {
         return FREE.to_vec();
     };
     let notice = WaitNotice { token: wakeup_token(tables, place), pause_ms: RENEWAL_INTERVAL_MS };
@@ -137,8 +137,9 @@ pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
     if !(tables.has_waiters() && tables.take_lock_changes()) {
         return Vec::new();
     }
-    let is_due =
-        |place: &&Lock| !tables.owns(place.home_slot) || blockers(tables, place).next().is_none();
+    let is_due = |place: &&Lock| {
+        !tables.owns(place.home_slot) || blocked_keys(tables, place).next().is_none()
+    };
     tables.lock_waiters().filter(is_due).map(|place| wakeup_token(tables, place)).collect()
 }
 
@@ -171,13 +172,16 @@ fn wakeup_token(tables: &SlotTables, place: &Lock) -> u64 {
 }
 
 /// Returns the keys that a queue entry still waits for, each with whether the blocking lock's lease has expired.
-fn blockers<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item = (KeyLock, bool)> {
+fn blocked_keys<'a>(
+    tables: &'a SlotTables,
+    place: &'a Lock,
+) -> impl Iterator<Item = (KeyLock, bool)> {
     let behind = tables.lock_record(place).and_then(|it| take_word(&mut it.value())).unwrap_or(0);
     let turn = QueuePosition { ticket: place.owner, rank: Some(place.age_order) };
     place.keys.iter().filter_map(move |&key| {
-        if let Some((lock, part)) =
-            find(tables, key, |it| it.kind.is_granted() && [0, it.owner].contains(&behind))
-        {
+        if let Some((lock, part)) = find_conflicting_lock(tables, key, |it| {
+            it.kind.is_granted() && [0, it.owner].contains(&behind)
+        }) {
             return Some((part, is_abandoned(tables, lock)));
         }
         if behind != 0 {

@@ -89,8 +89,8 @@ impl Machine {
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
         let overhead_bytes = held + session.bytes() + metadata;
         let mut unchecked_bytes_max =
-            Budget::unchecked_bytes_max(self.budget.size_limit, overhead_bytes);
-        if let Some(limit) = self.budget.data_limit {
+            Budget::unchecked_bytes_max(self.memory_limits.size_limit, overhead_bytes);
+        if let Some(limit) = self.memory_limits.data_limit {
             let bytes_max =
                 state.tables.memory().saturating_add(limit.growth_bytes_max(&state.tables));
             unchecked_bytes_max = unchecked_bytes_max
@@ -104,7 +104,7 @@ impl Machine {
             group,
             rules: version.rules(),
             unchecked_bytes_max,
-            memory_limits: &mut self.budget,
+            memory_limits: &mut self.memory_limits,
             limits: if version.rules().meters_calls() { &self.limits } else { &Limits::STANDARD },
             overhead_bytes,
             reply_bytes: 0,
@@ -208,7 +208,7 @@ impl<'a> Batch<'a> {
         let status = if reply.is_some() { Status::Ok } else { Status::Aborted };
         let result =
             SavedResult { number: 0, index: place.index, position: place.position, status };
-        self.cache(sequence, result, reply.as_ref());
+        self.cache_result(sequence, result, reply.as_ref());
         Answer { reply, ..result.answer(false) }
     }
 
@@ -303,7 +303,7 @@ impl<'a> Batch<'a> {
             self.state.tables.remove_expired(EXPIRED_KEYS_PER_COMMAND);
         }
         let result = SavedResult { number, index, position, status };
-        self.cache(command.sequence, result, reply.as_ref());
+        self.cache_result(command.sequence, result, reply.as_ref());
         // The lookup counts and the locks to wait for are reported once, and not cached in the session.
         let reply =
             if outcome == LOCKED_OUTCOME { self.locks_to_await(&[*command]) } else { reply };
@@ -311,7 +311,12 @@ impl<'a> Batch<'a> {
     }
 
     #[inline]
-    fn cache(&mut self, sequence: Sequence, result: SavedResult, reply: Option<&ReplyBytes>) {
+    fn cache_result(
+        &mut self,
+        sequence: Sequence,
+        result: SavedResult,
+        reply: Option<&ReplyBytes>,
+    ) {
         self.session_totals.cache_result(self.session, sequence, result);
         if let Some(reply) = reply {
             self.reply_bytes += reply.len();

@@ -49,13 +49,13 @@ impl Machine {
             let moving =
                 all.unevictable(limit.evictable_keys) - served.unevictable(limit.evictable_keys);
             let bytes_max = limit.bytes_max.saturating_add(moving);
-            self.budget.data_limit = Some(DataLimit { bytes_max, ..limit });
+            self.memory_limits.data_limit = Some(DataLimit { bytes_max, ..limit });
         }
     }
 
     /// Takes the smallest number of bytes by which a command has exceeded `maxmemory` since the last call, if any did.
     pub const fn take_excess_data_bytes(&mut self) -> Option<u64> {
-        self.budget.data_excess_bytes.take()
+        self.memory_limits.data_excess_bytes.take()
     }
 
     /// Returns the bytes that prepared transactions will remove. Their additions in other groups may already be counted.

@@ -30,7 +30,7 @@ use crate::api::allowance::{Budget, EntryMemoryLimits, MemoryNeed, SizeLimit};
 use crate::api::command::{Position, SessionError, Status, WrongSlot, locate_call_key};
 use crate::api::limits::Limits;
 use crate::calls::keyspace::LogOrigin;
-use crate::commands::cross::traces::collect;
+use crate::commands::cross::traces::collect_txn_traces;
 use crate::commands::entry;
 use crate::locks::conflicts::is_unlocked;
 use crate::locks::invariants;
@@ -74,7 +74,7 @@ pub struct Machine {
     limits: Limits,
     /// Opaque replicated bytes that belong to the state machine's host.
     metadata: Metadata,
-    budget: EntryMemoryLimits,
+    memory_limits: EntryMemoryLimits,
 }
 
 /// The keys and sessions, which calls read and change.
@@ -111,7 +111,8 @@ impl Machine {
         state.tables.set_log_context(applied.entry_context(group));
         state.tables.record_bulk_removal();
         let content = Some(Box::new(Dataset { sessions, state }));
-        let (last_completed_entry, summary, pending_effects, limits, budget) = Default::default();
+        let (last_completed_entry, summary, pending_effects, limits, memory_limits) =
+            Default::default();
         Self {
             group,
             applied,
@@ -121,7 +122,7 @@ impl Machine {
             pending_effects,
             limits,
             metadata,
-            budget,
+            memory_limits,
         }
     }
 
@@ -162,7 +163,8 @@ impl Machine {
         let clock = timestamp.max(applied.clock);
         self.last_completed_entry = (applied, self.state_hash());
         self.applied = AppliedEntry { index, term, timestamp, clock, ..applied };
-        (self.budget.size_limit, self.budget.data_limit) = (SizeLimit::UNLIMITED, None);
+        (self.memory_limits.size_limit, self.memory_limits.data_limit) =
+            (SizeLimit::UNLIMITED, None);
         self.tables().protect_written_keys();
         self.state_mut().wakeups.clear();
         self.state_mut().paused_wait_queues.clear();
@@ -294,7 +296,7 @@ impl Machine {
     /// Sets the memory limit for the rest of the current log entry. Has no effect before cluster version 4.
     pub const fn set_limit(&mut self, allowance: SizeLimit) {
         if self.rules().has_allowances() {
-            self.budget.size_limit = allowance;
+            self.memory_limits.size_limit = allowance;
         }
     }
 
@@ -320,7 +322,7 @@ impl Machine {
 
     /// Takes the largest memory requirement of the commands deferred or rejected for memory since the last call.
     pub const fn take_memory_need(&mut self) -> Option<MemoryNeed> {
-        self.budget.largest_memory_need.take()
+        self.memory_limits.largest_memory_need.take()
     }
 
     /// Replaces the host's opaque replicated metadata, and hashes all of it.
@@ -454,7 +456,9 @@ impl Machine {
     /// The unfinished transactions, encoded for the reconciliation after a lost majority (`txn::traces`).
     #[doc(hidden)]
     pub fn txn_traces(&self) -> Vec<u8> {
-        sunstar_txn::traces::encode(self.tables_unless_suspended().into_iter().flat_map(collect))
+        sunstar_txn::traces::encode(
+            self.tables_unless_suspended().into_iter().flat_map(collect_txn_traces),
+        )
     }
 
     /// Whether a transaction on the whole keyspace has locked a range of slots here.
@@ -597,8 +601,8 @@ impl Machine {
     /// Returns a hash of the slots, keys, values, sessions, cached results, metadata and last applied entry. It is
     /// equal on replicas that have applied the same entries, and is maintained incrementally.
     pub fn state_hash(&self) -> u64 {
-        self.hash_with(|Dataset { sessions, state: State { tables, sources, .. } }| {
-            let slots = [tables.ownership().hash(), tables.offsets().hash(), sources.hash()];
+        self.state_hash_with(|Dataset { sessions, state: State { tables, script_sources, .. } }| {
+            let slots = [tables.ownership().hash(), tables.offsets().hash(), script_sources.hash()];
             ([tables.content_hash(), sessions.content_hash(), self.metadata.hash()], slots)
         })
     }
@@ -606,10 +610,13 @@ impl Machine {
     /// Recomputes the state hash from all content. It differs from [`Self::state_hash`] only after memory corruption or
     /// a bug. A suspended machine returns the cached hash.
     pub fn recomputed_state_hash(&self) -> u64 {
-        self.hash_with(|Dataset { sessions, state: State { tables, sources, .. } }| {
+        self.state_hash_with(|Dataset { sessions, state: State { tables, script_sources, .. } }| {
             let (ownership, offsets) = (tables.ownership(), tables.offsets());
-            let slots =
-                [ownership.recomputed_hash(), offsets.recomputed_hash(), sources.recomputed_hash()];
+            let slots = [
+                ownership.recomputed_hash(),
+                offsets.recomputed_hash(),
+                script_sources.recomputed_hash(),
+            ];
             let (keys, sessions) =
                 (tables.recomputed_content_hash(), sessions.recomputed_content_hash());
             ([keys, sessions, self.metadata.recomputed_hash()], slots)
@@ -618,7 +625,7 @@ impl Machine {
 
     /// Computes the state hash. `parts` returns the hashes of the keys, sessions and metadata, then those of the slot
     /// states, clock offsets and script sources.
-    fn hash_with(&self, parts: impl FnOnce(&Dataset) -> ([u64; 3], [u64; 3])) -> u64 {
+    fn state_hash_with(&self, parts: impl FnOnce(&Dataset) -> ([u64; 3], [u64; 3])) -> u64 {
         if let Some(summary) = &self.summary {
             return summary.state_hash;
         }

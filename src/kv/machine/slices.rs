@@ -106,7 +106,8 @@ impl Machine {
 
     fn restore_content(&mut self, twin: Self) {
         assert!(self.summary.take().is_some(), "{}: the work is another machine's", self.group);
-        (self.content, self.applied, self.budget) = (twin.content, twin.applied, twin.budget);
+        (self.content, self.applied, self.memory_limits) =
+            (twin.content, twin.applied, twin.memory_limits);
     }
 }
 

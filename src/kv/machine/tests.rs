@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sunstar_base::Sequence;
 use sunstar_base::limits::SESSIONS_MAX;
 
-use self::model::{EntryGenerator, Model, Output, apply};
+use self::model::{EntryGenerator, Model, Output, apply_entry};
 use super::*;
 use crate::{Answer, Command, Operation, Restorer, SESSION_IDLE_MAX, Snapshot};
 
@@ -42,7 +42,7 @@ fn machine_matches_the_reference_model() {
         let mut histories = EntryGenerator::new(seed);
         for _ in 0..600 {
             let entry = histories.next_entry();
-            let told = apply(&mut machine, &entry);
+            let told = apply_entry(&mut machine, &entry);
             assert_eq!(told, model.apply(&entry), "seed {seed}: {entry:?}");
             if let Output::Answers(answers) = told {
                 seen.extend(answers.iter().map(|answer| (answer.status, answer.duplicate)));
@@ -76,7 +76,7 @@ fn replica_restored_from_a_snapshot_is_identical() {
         let mut machine = new_machine();
         let mut histories = EntryGenerator::new(seed);
         for _ in 0..300 {
-            apply(&mut machine, &histories.next_entry());
+            apply_entry(&mut machine, &histories.next_entry());
         }
         let frozen = (machine.applied(), machine.state_hash(), machine.bytes());
         let mut snapshot = machine.snapshot();
@@ -85,7 +85,7 @@ fn replica_restored_from_a_snapshot_is_identical() {
         while let Some(piece) = snapshot.next_chunk(300) {
             pieces.push(piece);
             missed.push(histories.next_entry());
-            apply(&mut machine, missed.last().expect("just pushed"));
+            apply_entry(&mut machine, missed.last().expect("just pushed"));
         }
 
         let mut other = restore(GROUP, &pieces);
@@ -94,11 +94,15 @@ fn replica_restored_from_a_snapshot_is_identical() {
         assert_eq!(restored, frozen, "seed {seed}");
         assert_ne!(machine.state_hash(), frozen.1, "seed {seed}");
         for entry in &missed {
-            apply(&mut other, entry);
+            apply_entry(&mut other, entry);
         }
         for _ in 0..200 {
             let entry = histories.next_entry();
-            assert_eq!(apply(&mut other, &entry), apply(&mut machine, &entry), "seed {seed}");
+            assert_eq!(
+                apply_entry(&mut other, &entry),
+                apply_entry(&mut machine, &entry),
+                "seed {seed}"
+            );
         }
         assert_eq!(other.state_hash(), machine.state_hash(), "seed {seed}");
         let written =

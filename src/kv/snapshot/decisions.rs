@@ -10,7 +10,7 @@ use sunstar_base::{Rules, Slot};
 use sunstar_store::collection::Format;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::LogContext;
-use sunstar_store::table::records::{DECISION, KEY_LOCK, PREPARE, decision_name};
+use sunstar_store::table::records::{DECISION_PREFIX, KEY_LOCK, PREPARE, decision_name};
 use sunstar_store::table::{Entry, Name};
 use sunstar_store::transfer::{Change, Piece, SlotContent};
 use sunstar_txn::Transaction;
@@ -46,7 +46,8 @@ struct MultiSlotRecord {
 impl CommitDecisions {
     /// Collects the commit decisions in a backup's next chunk. Ignores a malformed chunk, which fails when applied.
     pub fn scan_chunk(&mut self, piece: &[u8]) {
-        let is_decision = |name: Name<'_>| name.is_record && name.key.first() == Some(&DECISION);
+        let is_decision =
+            |name: Name<'_>| name.is_record && name.key.first() == Some(&DECISION_PREFIX);
         let Ok(piece) = Piece::parse(piece) else { return };
         let slot = piece.header.slot;
         if (piece.header.sequence, piece.header.old_hash) == (0, 0) {

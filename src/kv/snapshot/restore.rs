@@ -251,7 +251,7 @@ impl Restorer {
     fn read_script_source(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let length = u32::from_le_bytes(reader.take_array()?);
         let source = reader.take(length as usize)?;
-        self.state.sources.insert(script_sha1(source), source.into());
+        self.state.script_sources.insert(script_sha1(source), source.into());
         Ok(())
     }
 

@@ -345,7 +345,7 @@ impl Machine {
     /// Takes a copy-on-write snapshot. The time is proportional to the number of sessions, not of keys.
     pub fn snapshot(&self) -> Snapshot {
         let (tables, sessions, sources) =
-            (self.tables(), self.open_sessions(), &self.state().sources);
+            (self.tables(), self.open_sessions(), &self.state().script_sources);
         let (ownership, clock_offsets) = (tables.ownership().clone(), tables.offsets().clone());
         let hashes = [tables.content_hash(), sessions.content_hash(), self.metadata().hash()];
         let hashes =

@@ -32,7 +32,7 @@ use crate::api::lookups::LookupCounts;
 pub(crate) struct State {
     pub(crate) tables: SlotTables,
     /// The script sources received in log entries.
-    pub(crate) sources: ScriptSources,
+    pub(crate) script_sources: ScriptSources,
     /// The script sources that this replica has received in reads.
     pub(crate) read_script_sources: RefCell<ScriptSources>,
     /// The keyspace hits and misses since the server last collected them.
@@ -84,7 +84,7 @@ impl State {
     pub(crate) fn from_tables(tables: SlotTables) -> Self {
         Self {
             tables,
-            sources: ScriptSources::default(),
+            script_sources: ScriptSources::default(),
             read_script_sources: RefCell::default(),
             lookups: Cell::default(),
             script_notes: RefCell::default(),

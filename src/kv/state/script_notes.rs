@@ -33,7 +33,7 @@ pub(crate) enum ScriptStopTime {
 impl ScriptActivity {
     #[inline]
     pub(crate) fn count_command(&mut self, command: &'static Command, has_failed: bool) {
-        add(&mut self.running_counts, (command, 1, has_failed.into()));
+        add_command_count(&mut self.running_counts, (command, 1, has_failed.into()));
     }
 
     pub(crate) const fn remaining_bytes(&self) -> usize {
@@ -49,7 +49,7 @@ impl ScriptActivity {
     /// Keeps the running script's counts and events if `counts`, or discards them because it will run again.
     pub(crate) fn end_script(&mut self, counts: bool) {
         for count in self.running_counts.drain(..).filter(|_| counts) {
-            add(&mut self.command_counts, count);
+            add_command_count(&mut self.command_counts, count);
         }
         self.committed_len = if counts { self.events.len() } else { self.committed_len };
         self.events.truncate(self.committed_len);
@@ -71,7 +71,10 @@ impl ScriptActivity {
 }
 
 #[inline]
-fn add(counts: &mut CommandCounts, (command, calls, failed): (&'static Command, u32, u32)) {
+fn add_command_count(
+    counts: &mut CommandCounts,
+    (command, calls, failed): (&'static Command, u32, u32),
+) {
     match counts.iter_mut().find(|it| it.0.id == command.id) {
         Some(it) => (it.1, it.2) = (it.1.saturating_add(calls), it.2.saturating_add(failed)),
         None => counts.push((command, calls, failed)),

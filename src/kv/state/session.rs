@@ -64,7 +64,7 @@ pub(crate) struct Session {
     /// Log time of the last batch. Never decreases.
     last_use: WallTime,
     /// The start of the window: results of lower sequence numbers are discarded. At least 1; only the client advances it.
-    lowest: Sequence,
+    window_start: Sequence,
     /// The results by offset from `lowest_sequence`; `None` if not executed. The last is never `None`, and the length
     /// is at most `SESSION_WINDOW_MAX`.
     results: VecDeque<Option<SavedResult>>,
@@ -79,7 +79,7 @@ pub(crate) struct Session {
 impl Session {
     /// Creates a session without results, whose window starts at `lowest`.
     pub(crate) fn new(id: SessionId, last_use: WallTime, lowest: Sequence) -> Self {
-        Self { id, last_use, lowest: lowest.max(Sequence(1)), ..Self::default() }
+        Self { id, last_use, window_start: lowest.max(Sequence(1)), ..Self::default() }
     }
 
     pub(crate) fn with_owner(self, owner: Option<SessionOwner>) -> Self {
@@ -97,7 +97,7 @@ impl Session {
 
     /// Returns the lowest sequence that may still be executed or repeated.
     pub(crate) const fn lowest_sequence(&self) -> Sequence {
-        self.lowest
+        self.window_start
     }
 
     /// Returns the number of sequence numbers from the window's start to the highest one executed.
@@ -109,7 +109,7 @@ impl Session {
     pub(crate) fn result_from(&self, position: usize) -> Option<(usize, Sequence, SavedResult)> {
         let mut rest = self.results.iter().enumerate().skip(position);
         let (position, result) = rest.find_map(|(at, result)| Some((at, (*result)?)))?;
-        Some((position, Sequence(self.lowest.0 + position as u64), result))
+        Some((position, Sequence(self.window_start.0 + position as u64), result))
     }
 
     /// Returns the remembered reply of the call with this sequence.
@@ -147,7 +147,9 @@ impl Session {
     /// Looks up whether `sequence` is new, already executed, or outside the window.
     #[inline]
     pub(crate) fn look_up(&self, sequence: Sequence) -> Lookup {
-        let Some(offset) = sequence.0.checked_sub(self.lowest.0) else { return Lookup::Forgotten };
+        let Some(offset) = sequence.0.checked_sub(self.window_start.0) else {
+            return Lookup::Forgotten;
+        };
         if offset >= SESSION_WINDOW_MAX {
             return Lookup::WindowExceeded;
         }
@@ -164,7 +166,8 @@ impl Session {
     #[inline]
     pub(crate) fn cache_result(&mut self, sequence: Sequence, result: SavedResult) -> usize {
         let before = self.results.len();
-        let offset = sequence.0.checked_sub(self.lowest.0).filter(|&at| at < SESSION_WINDOW_MAX);
+        let offset =
+            sequence.0.checked_sub(self.window_start.0).filter(|&at| at < SESSION_WINDOW_MAX);
         let offset = offset.and_then(|offset| usize::try_from(offset).ok());
         let offset = offset.expect("the sequence lies in the window");
         self.results_hash = self.results_hash.wrapping_add(self.result_hash(sequence, &result));
@@ -181,7 +184,7 @@ impl Session {
     /// Discards the results below `lowest_awaited` and updates `last_use`. Returns by how much the window shrank.
     fn begin_batch(&mut self, lowest_awaited: Sequence, now: WallTime) -> usize {
         self.last_use = self.last_use.max(now);
-        let passed = lowest_awaited.0.saturating_sub(self.lowest.0);
+        let passed = lowest_awaited.0.saturating_sub(self.window_start.0);
         let dropped = usize::try_from(passed)
             .map_or(self.window_len(), |passed| passed.min(self.window_len()));
         if dropped == self.window_len() {
@@ -193,12 +196,12 @@ impl Session {
         }
         for offset in 0..dropped.min(self.window_len()) {
             let Some(Some(result)) = self.results.pop_front() else { continue };
-            let hash = self.result_hash(Sequence(self.lowest.0 + offset as u64), &result);
+            let hash = self.result_hash(Sequence(self.window_start.0 + offset as u64), &result);
             self.results_hash = self.results_hash.wrapping_sub(hash);
         }
-        self.lowest = self.lowest.max(lowest_awaited);
+        self.window_start = self.window_start.max(lowest_awaited);
         while let Some((sequence, reply)) = self.replies.front()
-            && *sequence < self.lowest
+            && *sequence < self.window_start
         {
             let hash = self.reply_hash(*sequence, reply);
             self.results_hash = self.results_hash.wrapping_sub(hash);
@@ -214,7 +217,7 @@ impl Session {
     }
 
     fn content_hash(&self) -> u64 {
-        let head = [self.last_use.0, self.lowest.0];
+        let head = [self.last_use.0, self.window_start.0];
         let seed =
             self.owner.map_or(self.id.0, |it| content_hash::of_words(self.id.0, &it.to_words()));
         content_hash::of_words(seed, &head).wrapping_add(self.results_hash)
@@ -222,7 +225,7 @@ impl Session {
 
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
         let hashes = self.results.iter().enumerate().filter_map(|(offset, result)| {
-            let sequence = Sequence(self.lowest.0 + offset as u64);
+            let sequence = Sequence(self.window_start.0 + offset as u64);
             Some(self.result_hash(sequence, result.as_ref()?))
         });
         let response =
@@ -412,7 +415,7 @@ impl Sessions {
         self.list.iter().map(|(_, session)| SessionView {
             id: session.id,
             last_use: session.last_use,
-            lowest_sequence: session.lowest,
+            lowest_sequence: session.window_start,
             result_count: session.results.iter().flatten().count() as u64,
         })
     }

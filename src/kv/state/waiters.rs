@@ -19,7 +19,7 @@ pub(crate) struct Waiter {
     /// The IDs after which `XREAD` reads its streams. They keep what `$` meant when the wait began.
     pub(crate) stream_ids: Vec<StreamId>,
     /// The encoded `BLOCK JOIN` details of a client waiting to share another's transaction; otherwise empty.
-    pub(crate) join: Vec<u8>,
+    pub(crate) join_info: Vec<u8>,
     pub(crate) call: Vec<u8>,
     /// The waiter's reply. Empty until it is served.
     pub(crate) reply: Vec<u8>,
@@ -31,7 +31,7 @@ pub(crate) struct Waiter {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PopOrigin {
     /// The ID of the key's wait queue, and the key's expiry before the pop.
-    pub(crate) queue: u64,
+    pub(crate) queue_id: u64,
     pub(crate) expiry: u64,
     pub(crate) order: PopOrder,
 }
@@ -42,7 +42,7 @@ pub(crate) type PopOrder = [u64; 3];
 /// The flag, stored in a waiter record's command length, that a [`PopOrigin`] follows.
 const HAS_POP_ORIGIN: u64 = 1 << 63;
 
-/// The flag, stored in a waiter record's command length, that a length-prefixed `join` precedes the command.
+/// The flag, stored in a waiter record's command length, that a length-prefixed `join_info` precedes the command.
 const HAS_JOIN_INFO: u64 = 1 << 62;
 
 /// A wait queue that is paused because its key is reserved for its first waiter.
@@ -67,7 +67,7 @@ impl Waiter {
     }
 
     pub(crate) const fn has_joined_transaction(&self) -> bool {
-        !self.join.is_empty()
+        !self.join_info.is_empty()
     }
 
     /// Returns whether the waiter, whose record is in `slot`, may be served now.
@@ -78,18 +78,18 @@ impl Waiter {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let [lines, positions, call] =
             [self.queues.len(), self.stream_ids.len(), self.call.len()].map(|count| count as u64);
-        let seat = (!self.join.is_empty()).then_some(self.join.len() as u64);
+        let seat = (!self.join_info.is_empty()).then_some(self.join_info.len() as u64);
         let call =
             call | self.origin.map_or(0, |_| HAS_POP_ORIGIN) | seat.map_or(0, |_| HAS_JOIN_INFO);
         let head = [self.deadline, self.lease_end, self.leader_term, lines, positions, call];
         let source = self
             .origin
-            .map(|PopOrigin { queue, expiry, order: [a, b, c] }| [queue, expiry, a, b, c]);
+            .map(|PopOrigin { queue_id, expiry, order: [a, b, c] }| [queue_id, expiry, a, b, c]);
         let words = head.iter().chain(source.iter().flatten()).chain(&self.queues);
         let words = words.flat_map(|word| word.to_le_bytes());
         let words = words.chain(self.stream_ids.iter().flat_map(|id| id.to_bytes()));
         let words = words.chain(seat.into_iter().flat_map(u64::to_le_bytes));
-        [&words.collect::<Vec<_>>()[..], &self.join, &self.call, &self.reply].concat()
+        [&words.collect::<Vec<_>>()[..], &self.join_info, &self.call, &self.reply].concat()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, UnexpectedEnd> {
@@ -98,9 +98,9 @@ impl Waiter {
         let (queues, stream_ids, call) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let mut origin = None;
         if call & HAS_POP_ORIGIN != 0 {
-            let (queue, expiry) = (reader.u64()?, reader.u64()?);
+            let (queue_id, expiry) = (reader.u64()?, reader.u64()?);
             origin = Some(PopOrigin {
-                queue,
+                queue_id,
                 expiry,
                 order: [reader.u64()?, reader.u64()?, reader.u64()?],
             });
@@ -108,12 +108,22 @@ impl Waiter {
         let queues = (0..queues).map(|_| reader.u64()).collect::<Result<_, _>>()?;
         let stream_ids = (0..stream_ids).map(|_| reader.take(16).map(StreamId::from_bytes));
         let stream_ids = stream_ids.collect::<Result<_, _>>()?;
-        let join = if call & HAS_JOIN_INFO == 0 { 0 } else { reader.u64()? };
+        let join_info = if call & HAS_JOIN_INFO == 0 { 0 } else { reader.u64()? };
         let mut take = |length| -> Result<_, UnexpectedEnd> {
             Ok(reader.take(usize::try_from(length).map_err(|_| UnexpectedEnd)?)?.to_vec())
         };
-        let (join, call) = (take(join)?, take(call & !(HAS_POP_ORIGIN | HAS_JOIN_INFO))?);
+        let (join_info, call) = (take(join_info)?, take(call & !(HAS_POP_ORIGIN | HAS_JOIN_INFO))?);
         let reply = reader.0.to_vec();
-        Ok(Self { deadline, lease_end, leader_term, queues, stream_ids, join, call, reply, origin })
+        Ok(Self {
+            deadline,
+            lease_end,
+            leader_term,
+            queues,
+            stream_ids,
+            join_info,
+            call,
+            reply,
+            origin,
+        })
     }
 }

@@ -164,12 +164,12 @@ struct ByteQueue {
 }
 
 /// The buffer is compacted once more than this many bytes have been consumed.
-const CONSUMED_MAX: usize = 64 << 10;
+const COMPACTION_THRESHOLD: usize = 64 << 10;
 
 impl ByteQueue {
     /// Returns the buffer for appending, compacting it first if necessary.
     fn append_buffer(&mut self) -> &mut Vec<u8> {
-        if self.consumed == self.bytes.len() || self.consumed > CONSUMED_MAX {
+        if self.consumed == self.bytes.len() || self.consumed > COMPACTION_THRESHOLD {
             self.bytes.drain(..self.consumed);
             self.consumed = 0;
         }
@@ -229,7 +229,7 @@ mod tests {
             }
         }
         let buffered = link.send_buffer.bytes.len();
-        assert!(buffered < 2 * CONSUMED_MAX, "{buffered}");
+        assert!(buffered < 2 * COMPACTION_THRESHOLD, "{buffered}");
     }
 
     #[test]

@@ -86,7 +86,7 @@ impl State {
     pub(crate) fn compile(&mut self, terms: Budget, source: &[u8], name: &CStr) -> Outcome<'_> {
         let (terms, bytes, name) = (terms.into(), source.as_ptr(), name.as_ptr());
         // SAFETY: source and name outlive the call, which is protected.
-        self.metered(|main, out| unsafe {
+        self.call_metered(|main, out| unsafe {
             ffi::sandbox_compile(main, &terms, bytes, source.len(), name, out);
         })
     }
@@ -101,7 +101,7 @@ impl State {
         input: KeysAndArgs,
     ) -> Outcome<'_> {
         let (terms, input) = (terms.into(), input.map(|it| it.0));
-        self.metered(|main, out| {
+        self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
             callbacks::with_natives(natives, |natives| unsafe {
                 ffi::sandbox_eval(main, &terms, natives, chunk.0, globals.0, &input, out);
@@ -118,7 +118,7 @@ impl State {
         globals: Root,
         proxy: Root,
     ) -> Outcome<'_> {
-        self.metered(|main, out| {
+        self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
             callbacks::with_natives(natives, |natives| unsafe {
                 ffi::sandbox_load(main, &terms.into(), natives, chunk.0, proxy.0, globals.0, out);
@@ -134,7 +134,7 @@ impl State {
         globals: Root,
         input: KeysAndArgs,
     ) -> Outcome<'_> {
-        self.metered(|main, out| {
+        self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
             callbacks::with_natives(natives, |natives| unsafe {
                 ffi::sandbox_invoke(
@@ -149,7 +149,10 @@ impl State {
         })
     }
 
-    fn metered(&mut self, call: impl FnOnce(*mut ffi::Thread, *mut ffi::Outcome)) -> Outcome<'_> {
+    fn call_metered(
+        &mut self,
+        call: impl FnOnce(*mut ffi::Thread, *mut ffi::Outcome),
+    ) -> Outcome<'_> {
         let mut outcome = MaybeUninit::uninit();
         call(self.main, outcome.as_mut_ptr());
         // SAFETY: each metered call writes its outcome, whose objects stay until the state is borrowed mutably again.

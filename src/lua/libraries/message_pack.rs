@@ -162,7 +162,7 @@ impl<'a> Unpacker<'a> {
             } else if parent.filled % 2 == 1 {
                 parent.key = value;
             } else {
-                self.meter.set(parent.table, parent.key, value)?;
+                self.meter.set_entry(parent.table, parent.key, value)?;
             }
         }
     }

@@ -109,7 +109,7 @@ impl<'a> LibraryState<'a> {
 }
 
 impl binding::NativeFunctions for LibraryState<'_> {
-    /// Dispatches to the library function that [`install`] registered as `number`.
+    /// Dispatches to the library function that [`install_library`] registered as `number`.
     fn call<'v>(&mut self, heap: Heap<'v>, number: usize, values: &[Value<'v>]) -> NativeResult {
         let meter = &Meter::new(heap, self.cost_model);
         self.json_instance = number >> 16;
@@ -118,7 +118,12 @@ impl binding::NativeFunctions for LibraryState<'_> {
     }
 }
 
-pub(crate) fn install<'v>(heap: Heap<'v>, table: Table<'v>, group: LibraryKind, instance: usize) {
+pub(crate) fn install_library<'v>(
+    heap: Heap<'v>,
+    table: Table<'v>,
+    group: LibraryKind,
+    instance: usize,
+) {
     let set = |name: &str, value| heap.set(table, heap.string_value(name), value);
     for (index, (name, _)) in LIBRARIES[group as usize].iter().enumerate() {
         set(name, heap.native_function(instance << 16 | (group as usize) << 8 | index));

@@ -58,12 +58,16 @@ fn parse_positional<'v>(
     name: Value<'v>,
     callback: Value<'v>,
 ) -> Result<RegisteredFunction> {
-    let name = text(meter, name, "first argument to redis.register_function must be a string")?;
+    let name =
+        require_string(meter, name, "first argument to redis.register_function must be a string")?;
     let Value::Function(_) = callback else {
         return Err(error("second argument to redis.register_function must be a function"));
     };
     let name = String::from_utf8_lossy(&name).into_owned();
-    Ok((Function { name, description: None, flags: Flags::declared() }, meter.heap.root(callback)))
+    Ok((
+        Function { name, description: None, flags: Flags::with_shebang() },
+        meter.heap.root(callback),
+    ))
 }
 
 fn parse_named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<RegisteredFunction> {
@@ -75,11 +79,11 @@ fn parse_named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<RegisteredFunc
     const BAD_CALLBACK: &str =
         "callback argument given to redis.register_function must be a function";
     let (mut name, mut description, mut callback, mut flags) =
-        (None, None, None, Flags::declared());
+        (None, None, None, Flags::with_shebang());
     for (key, value) in meter.table_entries(table)? {
-        match &text(meter, key, BAD_KEY)?.to_ascii_lowercase()[..] {
-            b"function_name" => name = Some(text(meter, value, BAD_NAME)?),
-            b"description" => description = Some(text(meter, value, BAD_DESCRIPTION)?),
+        match &require_string(meter, key, BAD_KEY)?.to_ascii_lowercase()[..] {
+            b"function_name" => name = Some(require_string(meter, value, BAD_NAME)?),
+            b"description" => description = Some(require_string(meter, value, BAD_DESCRIPTION)?),
             b"callback" if matches!(value, Value::Function(_)) => {
                 callback = Some(meter.heap.root(value));
             }
@@ -100,16 +104,16 @@ fn read_flags<'v>(meter: &Meter<'v>, names: Value<'v>) -> Result<Flags> {
             "flags argument to redis.register_function must be a table representing function flags",
         ));
     };
-    let mut flags = Flags::declared();
+    let mut flags = Flags::with_shebang();
     for name in names.array_elements() {
         flags
-            .set(&text(meter, name, UNKNOWN_FLAG)?.to_ascii_lowercase())
+            .set(&require_string(meter, name, UNKNOWN_FLAG)?.to_ascii_lowercase())
             .ok_or_else(|| error(UNKNOWN_FLAG))?;
     }
     Ok(flags)
 }
 
-fn text<'v>(meter: &Meter<'v>, value: Value<'v>, otherwise: &str) -> Result<Vec<u8>> {
+fn require_string<'v>(meter: &Meter<'v>, value: Value<'v>, otherwise: &str) -> Result<Vec<u8>> {
     let bytes = meter.to_text(value)?.ok_or_else(|| error(otherwise))?;
     meter.charge(30 + bytes.len(), 2 * bytes.len())?;
     Ok(bytes.to_vec())

@@ -1,6 +1,6 @@
 //! Tests that garbage collection never frees a live object, whenever it runs (`vm/stress.c`).
 
-use super::{Case, GC_LIMITS, Interpreter, LIMITS, Limits, MockHost, escape};
+use super::{Case, GC_LIMITS, Interpreter, LIMITS, Limits, MockHost, escape_reply};
 
 /// Scripts in which C code holds an object while it calls back into Lua or allocates.
 const CALLBACK_SCRIPTS: &[&str] = &[
@@ -26,7 +26,8 @@ const CALLBACK_SCRIPTS: &[&str] = &[
 ];
 
 /// Very high limits, because each stress collection is charged as usual.
-const STRESS_LIMITS: Limits = Limits { load_work: 1 << 40, memory: LIMITS.memory, ..GC_LIMITS };
+const STRESS_LIMITS: Limits =
+    Limits { load_work: 1 << 40, memory_max: LIMITS.memory_max, ..GC_LIMITS };
 
 fn gc_stress() -> Interpreter {
     let mut interpreter = Interpreter::new(STRESS_LIMITS);
@@ -35,7 +36,7 @@ fn gc_stress() -> Interpreter {
 }
 
 fn run_case(case: &Case, interpreter: &mut Interpreter) -> String {
-    escape(&case.run(interpreter, &mut MockHost::default()))
+    escape_reply(&case.run(interpreter, &mut MockHost::default()))
 }
 
 /// CVE-2025-49844: Lua calls a chunk reader again after its first `nil`, and creates the chunk's name in between.

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use expect_test::expect_file;
 
-use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape};
+use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape_reply};
 use crate::{Host, LimitIncrease};
 
 /// A mock host that also returns any reply that the script dictates (`RAW`), and raises its limits (`CREDIT`).
@@ -53,8 +53,8 @@ fn run_case(case: &Case, interpreter: &mut Interpreter, limits: Limits) -> (u64,
     let mut host = ScriptableHost::default();
     host.fixture.meters_all_bytes = limits.has_os_clock;
     sunstar_meter::begin_call(u64::MAX);
-    let reply = escape(&case.run(interpreter, &mut host));
-    let (used, calls) = (sunstar_meter::used(), escape(&host.fixture.calls.join(&b'\n')));
+    let reply = escape_reply(&case.run(interpreter, &mut host));
+    let (used, calls) = (sunstar_meter::used(), escape_reply(&host.fixture.calls.join(&b'\n')));
     (used, format!("{reply} {calls} {used} {:?}", interpreter.last_meter_reading))
 }
 
@@ -75,7 +75,7 @@ fn replies_and_charges_match_released_versions() {
     let tight =
         [(700, 1 << 20), (2_500, 1 << 20), (20_000, 1 << 20), (1 << 20, 3_000), (1 << 20, 40_000)];
     let mut columns = Vec::from([LIMITS, fourth, fifth].map(|rules| {
-        let tight = tight.map(|(load_work, memory)| Limits { load_work, memory, ..rules });
+        let tight = tight.map(|(load_work, memory_max)| Limits { load_work, memory_max, ..rules });
         [rules].into_iter().chain(tight).map(|it| (Interpreter::new(it), it)).collect::<Vec<_>>()
     }));
     let patient = Limits { load_work: 1 << 40, ..fifth };

@@ -1,7 +1,8 @@
 //! Tests that only live data counts against a script's memory limit, and that collections are otherwise invisible.
 
 use super::{
-    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, escape, eval, invocation, to_reply,
+    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, escape_reply, eval, invocation,
+    to_reply,
 };
 
 /// Scripts that allocate more than `GC_LIMITS` allows but retain little. Each returns 1 if its live data is intact.
@@ -25,7 +26,7 @@ pub(super) const WASTEFUL_SCRIPTS: &[&str] = &[
 ];
 
 fn run_script(source: &str, limits: Limits) -> String {
-    escape(&Case::script(source).run(&mut Interpreter::new(limits), &mut MockHost::default()))
+    escape_reply(&Case::script(source).run(&mut Interpreter::new(limits), &mut MockHost::default()))
 }
 
 #[test]
@@ -65,9 +66,9 @@ fn functions_are_collected_but_not_the_top_level_of_their_library() {
         let source = format!(
             "#!lua name=a\nlocal part = 'x' {top} redis.register_function('f', function() {body} return 1 end)"
         );
-        let (case, limits) = (Case::script(&source), Limits { memory: 4 << 20, ..GC_LIMITS });
+        let (case, limits) = (Case::script(&source), Limits { memory_max: 4 << 20, ..GC_LIMITS });
         let case = Case { is_library: true, ..case };
-        escape(&case.run(&mut Interpreter::new(limits), &mut MockHost::default()))
+        escape_reply(&case.run(&mut Interpreter::new(limits), &mut MockHost::default()))
     };
     assert_eq!(library("", waste), ":1|");
     assert!(library(waste, "").contains("4 MiB of memory"));
@@ -99,5 +100,5 @@ fn arguments_raise_the_limit_and_a_reply_counts() {
     };
     assert!(run("return redis.call('echo', ARGV[1] .. '!')").ends_with(b"xx!\r\n"));
     let bomb = run("local t = {ARGV[1]} for i = 1, 60 do t = {t, t} end return t");
-    assert!(escape(&bomb).contains("17 MiB of memory"));
+    assert!(escape_reply(&bomb).contains("17 MiB of memory"));
 }

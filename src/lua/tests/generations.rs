@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use super::{
-    Case, Interpreter, Invocation, LIMITS, Limits, MockHost, Source, escape, invocation, to_reply,
+    Case, Interpreter, Invocation, LIMITS, Limits, MockHost, Source, escape_reply, invocation,
+    to_reply,
 };
 
 const NEWEST_VERSION_LIMITS: Limits =
@@ -26,7 +27,7 @@ fn stress_interpreter(limits: Limits) -> Interpreter {
 }
 
 fn run_case(case: &Case, interpreter: &mut Interpreter) -> String {
-    escape(&case.run(interpreter, &mut MockHost::default()))
+    escape_reply(&case.run(interpreter, &mut MockHost::default()))
 }
 
 #[test]
@@ -86,7 +87,7 @@ fn a_shared_source_is_not_mistaken_for_an_earlier_one() {
             {
                 let invocation = Invocation { source: Source::Shared(source), ..invocation("") };
                 let reply =
-                    escape(&to_reply(interpreter.run(&invocation, &mut MockHost::default())));
+                    escape_reply(&to_reply(interpreter.run(&invocation, &mut MockHost::default())));
                 assert_eq!(reply, expected);
             }
         }

@@ -2,7 +2,7 @@
 
 use sunstar_base::resp::elements_of;
 
-use super::{Case, Interpreter, Limits, MockHost, SMALL_LIMITS, escape, eval, invocation};
+use super::{Case, Interpreter, Limits, MockHost, SMALL_LIMITS, escape_reply, eval, invocation};
 
 #[test]
 fn a_command_takes_all_that_unpack_gives() {
@@ -68,7 +68,7 @@ fn try_to_catch(limits: Limits) {
                 "local function after() redis.call('ping') end local function f() {body} end {catcher} after()"
             );
             let mut host = MockHost::default();
-            let reply = escape(&Case::script(&source).run(&mut interpreter, &mut host));
+            let reply = escape_reply(&Case::script(&source).run(&mut interpreter, &mut host));
             assert!(reply.starts_with("-ERR Script exceeded the limit"), "{source}: {reply}");
             assert!(!host.calls.contains(&b"PING".to_vec()), "{source}");
         }
@@ -83,7 +83,7 @@ fn limit_errors_name_the_exceeded_limit() {
     let mut interpreter = Interpreter::new(SMALL_LIMITS);
     let complex = format!("return a{}", " and a".repeat(3000));
     assert!(interpreter.check_syntax(complex.as_bytes()).unwrap_err().contains("too complex"));
-    let endless = interpreter.describe(b"#!lua name=a\nwhile true do end");
+    let endless = interpreter.describe_library(b"#!lua name=a\nwhile true do end");
     assert!(endless.unwrap_err().contains("instructions"));
 }
 

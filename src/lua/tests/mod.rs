@@ -16,7 +16,7 @@ use crate::{Host, Invocation, OverLimit, Source};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
 const SMALL_LIMITS: Limits =
-    Limits { load_work: 500_000, compile_work: 500_000, memory: 2 << 20, ..LIMITS };
+    Limits { load_work: 500_000, compile_work: 500_000, memory_max: 2 << 20, ..LIMITS };
 
 /// Small limits with garbage collection, as from cluster version 4, and enough work for several collections.
 const GC_LIMITS: Limits = Limits { load_work: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
@@ -80,7 +80,7 @@ fn invocation(source: &str) -> Invocation<'_> {
 }
 
 fn eval(source: &str) -> String {
-    escape(&to_reply(crate::run(&invocation(source), &mut MockHost::default())))
+    escape_reply(&to_reply(crate::run(&invocation(source), &mut MockHost::default())))
 }
 
 fn to_reply(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
@@ -88,7 +88,7 @@ fn to_reply(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
 }
 
 /// Formats a reply in the escaped notation of `redis.txt`.
-fn escape(reply: &[u8]) -> String {
+fn escape_reply(reply: &[u8]) -> String {
     let byte = |&byte: &u8| match byte {
         32..127 => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),
@@ -126,7 +126,7 @@ impl Case {
 
     fn run(&self, interpreter: &mut Interpreter, host: &mut dyn Host) -> Vec<u8> {
         if self.is_library
-            && let Err(text) = interpreter.describe(self.source.as_bytes())
+            && let Err(text) = interpreter.describe_library(self.source.as_bytes())
         {
             return crate::reply::encode_error(text.as_bytes());
         }
@@ -154,7 +154,7 @@ fn compare_with_redis(limits: Limits) {
         let mut replies = Vec::from([Protocol::Resp3, Protocol::Resp2].map(|protocol| {
             let mut out = Vec::new();
             convert(&reply, protocol, &mut out).unwrap();
-            escape(&out)
+            escape_reply(&out)
         }));
         replies.dedup();
         if replies != case.replies {
@@ -181,7 +181,7 @@ fn describe_lists_the_functions_of_a_library() {
 fn a_script_is_checked_without_running() {
     let source = b"#!lua flags=allow-oom\nerror()";
     assert_eq!(crate::check_syntax(source), Ok(()));
-    let expected = Ok(crate::Flags { allow_oom: true, ..crate::Flags::declared() });
+    let expected = Ok(crate::Flags { allow_oom: true, ..crate::Flags::with_shebang() });
     assert_eq!(crate::flags_of(source), expected);
     assert_eq!(crate::flags_of(b"error()"), Ok(crate::Flags::default()));
 }

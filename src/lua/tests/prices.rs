@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use expect_test::expect;
 
-use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape};
+use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape_reply};
 
 /// Pairs of setup code and the operation to measure. The string `s` has 64,000 bytes.
 const MEASURED_OPERATIONS: &[(&str, &str)] = &[
@@ -33,7 +33,7 @@ fn all_bytes_are_charged_from_version_5_on() {
         }
         let case = Case { is_library, ..Case::script(&source) };
         let mut host = MockHost { meters_all_bytes, ..MockHost::default() };
-        assert_eq!(escape(&case.run(&mut interpreter, &mut host)), ":1|", "{source}");
+        assert_eq!(escape_reply(&case.run(&mut interpreter, &mut host)), ":1|", "{source}");
         interpreter.last_meter_reading.0
     };
     let mut table = String::new();

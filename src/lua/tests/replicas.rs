@@ -6,7 +6,7 @@ use sunstar_meter::{Progress, Task, begin_slice};
 use super::garbage::WASTEFUL_SCRIPTS;
 use super::limits::RUNAWAY_SCRIPTS;
 use super::{
-    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, SMALL_LIMITS, escape, eval,
+    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, SMALL_LIMITS, escape_reply, eval,
     invocation,
 };
 
@@ -31,7 +31,7 @@ const DETERMINISM_PROBES: &[&str] = &[
 
 fn run_and_summarize(case: &Case, interpreter: &mut Interpreter) -> String {
     let mut host = MockHost::default();
-    let reply = escape(&case.run(interpreter, &mut host));
+    let reply = escape_reply(&case.run(interpreter, &mut host));
     // Ignore the meter after a shebang error: the script never started, so the reading is from the previous run.
     let reading =
         (!reply.contains("shebang")).then_some(std::mem::take(&mut interpreter.last_meter_reading));
@@ -59,7 +59,7 @@ fn check_reuse(cases: &[Case], limits: Limits) -> String {
 fn earlier_runs_do_not_affect_results() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().copied().map(Case::script));
-    let limits = Limits { load_work: 3_000_000, memory: 8 << 20, ..SMALL_LIMITS };
+    let limits = Limits { load_work: 3_000_000, memory_max: 8 << 20, ..SMALL_LIMITS };
     expect!["32110227a078761bff545ef73463de634eec9c2c"].assert_eq(&check_reuse(&cases, limits));
     let cases: Vec<_> = RUNAWAY_SCRIPTS.iter().copied().map(Case::script).collect();
     expect!["d1ac44f1f1dca311afa467e9294441b859adec47"]
@@ -72,7 +72,7 @@ fn earlier_runs_do_not_affect_garbage_collection() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().chain(WASTEFUL_SCRIPTS).copied().map(Case::script));
     expect!["c333e8f1dac3c061c153980ed708551cf4ee7385"]
-        .assert_eq(&check_reuse(&cases, Limits { memory: 256 << 10, ..GC_LIMITS }));
+        .assert_eq(&check_reuse(&cases, Limits { memory_max: 256 << 10, ..GC_LIMITS }));
 }
 
 #[test]

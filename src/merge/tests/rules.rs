@@ -6,7 +6,7 @@ use crate::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Merged, Refusal};
 
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);
-const C: GroupId = GroupId(3);
+const LANE_C: GroupId = GroupId(3);
 const LANE_D: GroupId = GroupId(4);
 
 const NOW: WallTime = WallTime(1_000);
@@ -65,11 +65,21 @@ fn only_committed_entries_advance_a_lane() {
 
 #[test]
 fn the_order_is_that_of_timestamps_and_then_of_lanes() {
-    let lanes = [(A, [10, 20, 40]), (B, [20, 21, 40]), (C, [5, 20, 40])];
-    let expected = [(C, 5), (A, 10), (A, 20), (B, 20), (C, 20), (B, 21), (A, 40), (B, 40), (C, 40)];
+    let lanes = [(A, [10, 20, 40]), (B, [20, 21, 40]), (LANE_C, [5, 20, 40])];
+    let expected = [
+        (LANE_C, 5),
+        (A, 10),
+        (A, 20),
+        (B, 20),
+        (LANE_C, 20),
+        (B, 21),
+        (A, 40),
+        (B, 40),
+        (LANE_C, 40),
+    ];
     for seed in 0..100 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (mut merge, mut merged, mut next) = (new_merge(&[A, B, C]), Vec::new(), [0; 3]);
+        let (mut merge, mut merged, mut next) = (new_merge(&[A, B, LANE_C]), Vec::new(), [0; 3]);
         while next != [3; 3] {
             let at = random.usize(0..3);
             let (lane, timestamps) = lanes[at];
@@ -134,18 +144,18 @@ fn order_is_not_final_after_a_pending_lane_change() {
 
 #[test]
 fn a_read_waits_for_all_entries_up_to_its_timestamp() {
-    let mut merge = new_merge(&[A, B, C]);
+    let mut merge = new_merge(&[A, B, LANE_C]);
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "not known here yet");
     // Suppose a write through lane C at timestamp 100 was acknowledged, after lanes A and B had reached 100.
     merge.committed(NOW, B, empty_entry(1, 100));
     merge.committed(NOW, A, empty_entry(1, 101));
     assert_eq!(drain_merged(&mut merge), []);
     assert_eq!(merge.read_index(B, Index(1)), Ok(None));
-    merge.committed(NOW, C, command_entry(1, 100));
+    merge.committed(NOW, LANE_C, command_entry(1, 100));
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "known, and not handed out");
     assert_eq!(merge.take_merged(NOW).map(|merged| merged.lane), Some(B));
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "C's entry is of the same moment");
-    assert_eq!(merge.take_merged(NOW).map(|merged| merged.lane), Some(C));
+    assert_eq!(merge.take_merged(NOW).map(|merged| merged.lane), Some(LANE_C));
     assert_eq!(merge.read_index(B, Index(1)), Ok(Some(Index(2))));
     assert_eq!(merge.read_index(B, Index(0)), Ok(Some(Index(2))), "older ones need no more");
     assert_eq!(merge.read_index(LANE_D, Index(1)), Err(Refusal::NoPart(LANE_D)));
@@ -206,20 +216,20 @@ fn a_cut_is_consistent_across_lanes() {
 #[test]
 fn a_lane_joins_at_a_fixed_merge_position() {
     let mut merge = new_merge(&[A, B]);
-    assert_eq!(merge.admit(C, 1), Err(Refusal::NoPart(C)));
+    assert_eq!(merge.admit(LANE_C, 1), Err(Refusal::NoPart(LANE_C)));
     // The empty entry of C's first leader precedes `AddLane`, so it is not merged.
-    merge.committed(NOW, C, empty_entry(1, 1));
-    merge.committed(NOW, A, make_entry(1, 100, Content::AddLane(C)));
+    merge.committed(NOW, LANE_C, empty_entry(1, 1));
+    merge.committed(NOW, A, make_entry(1, 100, Content::AddLane(LANE_C)));
     merge.committed(NOW, B, empty_entry(1, 120));
     assert_eq!(drain_merged(&mut merge), [], "what C holds up to there is not known yet");
-    assert_eq!(merge.wanted(C, WallTime(1)), Some(WallTime(100)));
+    assert_eq!(merge.wanted(LANE_C, WallTime(1)), Some(WallTime(100)));
     assert_eq!(merge.wanted(LANE_D, WallTime(1)), None);
-    merge.committed(NOW, C, empty_entry(2, 100));
+    merge.committed(NOW, LANE_C, empty_entry(2, 100));
     assert_eq!(drain_merged(&mut merge), [(A, 100)]);
-    assert_eq!((merge.admit(C, 1), merge.cut().lanes[&C].index), (Ok(()), Index(2)));
-    merge.committed(NOW, C, command_entry(3, 110));
-    merge.committed(NOW, A, make_entry(2, 120, Content::AddLane(C)));
-    assert_eq!(drain_merged(&mut merge), [(C, 110)]);
-    merge.committed(NOW, C, empty_entry(4, 120));
-    assert_eq!(drain_merged(&mut merge), [(A, 120), (B, 120), (C, 120)], "once is enough");
+    assert_eq!((merge.admit(LANE_C, 1), merge.cut().lanes[&LANE_C].index), (Ok(()), Index(2)));
+    merge.committed(NOW, LANE_C, command_entry(3, 110));
+    merge.committed(NOW, A, make_entry(2, 120, Content::AddLane(LANE_C)));
+    assert_eq!(drain_merged(&mut merge), [(LANE_C, 110)]);
+    merge.committed(NOW, LANE_C, empty_entry(4, 120));
+    assert_eq!(drain_merged(&mut merge), [(A, 120), (B, 120), (LANE_C, 120)], "once is enough");
 }

@@ -27,7 +27,8 @@ pub(super) const RULES: &[Rule] = &[
         condition: "100 commands in a minute got `Overloaded` or `TRYAGAIN`",
         remedy: "Keep fewer commands in flight, or add capacity.",
         check: Check::Rate(100, "commands told to retry later", |it| {
-            it.commands.count_for_error("overloaded") + it.commands.count_for_error("TRYAGAIN")
+            it.command_stats.count_for_error("overloaded")
+                + it.command_stats.count_for_error("TRYAGAIN")
         }),
     },
     Rule {
@@ -85,13 +86,13 @@ pub(super) const RULES: &[Rule] = &[
 ];
 
 fn failing_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
-    let errors = last_minute.increase(|it| it.commands.error_count());
-    if errors < 20 || errors <= last_minute.increase(|it| it.commands.count()) / 10 {
+    let errors = last_minute.increase(|it| it.command_stats.error_count());
+    if errors < 20 || errors <= last_minute.increase(|it| it.command_stats.count()) / 10 {
         return None;
     }
-    let names = last_minute.to.commands.errors.keys();
-    let name =
-        names.max_by_key(|name| last_minute.increase(|it| it.commands.count_for_error(name)))?;
+    let names = last_minute.to.command_stats.errors.keys();
+    let name = names
+        .max_by_key(|name| last_minute.increase(|it| it.command_stats.count_for_error(name)))?;
     Some(format!("{errors} commands failed on {node} in the last minute, most often with {name}"))
 }
 

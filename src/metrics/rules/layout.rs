@@ -47,10 +47,10 @@ fn check_cross_group_load(
 ) -> Option<String> {
     let of_core = |core: &CoreReport| {
         let cross = &core.meters.txn_stats;
-        cross.committed + cross.reads + cross.pipelined
+        cross.committed + cross.reads + cross.ordered_commands
     };
     let crossing = last_minute.increase(|it| it.report.sum(of_core));
-    if crossing < 1_000 || crossing < last_minute.increase(|it| it.commands.count()) / 4 {
+    if crossing < 1_000 || crossing < last_minute.increase(|it| it.command_stats.count()) / 4 {
         return None;
     }
     let owners = report.keys.groups.len();

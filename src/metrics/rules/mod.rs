@@ -16,7 +16,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::{ClusterVersion, GroupId, NodeId, WallTime};
-use sunstar_placement::REPLICAS;
+use sunstar_placement::DEFAULT_REPLICAS;
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
 pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
@@ -140,7 +140,7 @@ enum Check {
 }
 
 /// Every rule, causes before their effects.
-pub fn all() -> impl Iterator<Item = &'static Rule> {
+pub fn all_rules() -> impl Iterator<Item = &'static Rule> {
     [
         nodes::RULES,
         resources::RULES,
@@ -160,7 +160,7 @@ pub fn check_group(group: &LedGroup<'_>) -> Vec<Finding> {
         Check::Members(check) => rule.findings(check(group)),
         _ => Vec::new(),
     };
-    all().flat_map(apply).collect()
+    all_rules().flat_map(apply).collect()
 }
 
 /// Applies the rules about one replica on `node`.
@@ -169,27 +169,27 @@ pub fn check_replica(node: NodeId, replica: &Replica<'_>) -> Vec<Finding> {
         Check::Replica(check) => rule.findings(replica.run_check(node, check)),
         _ => Vec::new(),
     };
-    all().flat_map(apply).collect()
+    all_rules().flat_map(apply).collect()
 }
 
 /// Whether [`check_group`] applies the rule with this name.
 pub fn is_about_members(name: &str) -> bool {
-    all().any(|rule| rule.name == name && matches!(rule.check, Check::Members(_)))
+    all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::Members(_)))
 }
 
 /// Whether the rule `name` can be evaluated from a node's `/readyz` and the replicas in its `/status`.
 pub fn shows_in_status(name: &str) -> bool {
     let shows = |rule: &Rule| matches!(rule.check, Check::Readiness(_) | Check::Replica(_));
-    all().any(|rule| rule.name == name && shows(rule))
+    all_rules().any(|rule| rule.name == name && shows(rule))
 }
 
 /// Whether the subject of the rule with this name is another node.
 pub(crate) fn is_about_peer(name: &str) -> bool {
-    all().any(|rule| rule.name == name && matches!(rule.check, Check::Peer(_)))
+    all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::Peer(_)))
 }
 
 pub(crate) fn decides_readiness(name: &str) -> bool {
-    all().any(|rule| rule.name == name && matches!(rule.check, Check::Readiness(_)))
+    all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::Readiness(_)))
 }
 
 impl NodeReport {
@@ -199,7 +199,7 @@ impl NodeReport {
             Check::Readiness(check) => check(self),
             _ => Vec::new(),
         };
-        all().flat_map(apply).map(|(_, message)| message).collect()
+        all_rules().flat_map(apply).map(|(_, message)| message).collect()
     }
 }
 
@@ -260,7 +260,7 @@ impl Rule {
 impl Finding {
     /// Converts the finding into a `Problem` without reporting nodes.
     pub fn to_problem(&self) -> Problem {
-        let rule = all().find(|rule| rule.name == self.rule);
+        let rule = all_rules().find(|rule| rule.name == self.rule);
         Problem {
             rule: self.rule.to_owned(),
             severity: rule.map_or(Severity::Notice, |rule| rule.severity),
@@ -303,7 +303,7 @@ fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
     // Until the shard master responds, the policy's replica count is unknown, so assume the minimum.
     let has_policy =
         report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().has_policy());
-    let default = if has_policy { 1 } else { REPLICAS };
+    let default = if has_policy { 1 } else { DEFAULT_REPLICAS };
     let wanted = report.outlook.as_ref().map_or(default, |it| it.policy.replicas.into());
     let replicas = wanted.min(report.map.nodes.len() - report.map.draining.len());
     report.led_groups().filter_map(move |(members, _)| {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use expect_test::expect_file;
 use prometheus_client::metrics::MetricType;
 
-use crate::families::{MetricFamily, SECTIONS};
+use crate::families::{METRIC_SECTIONS, MetricFamily};
 use crate::rules::{self, Rule};
 
 /// The marker that ends the handwritten part of a generated file.
@@ -15,26 +15,27 @@ const GENERATED_MARKER: &str = "The rest is generated";
 #[test]
 fn the_manual_lists_every_metric_and_rule() {
     let mut text = String::new();
-    for (title, families) in SECTIONS {
+    for (title, families) in METRIC_SECTIONS {
         let table_head = "\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n";
         text.extend(["\n## ", title, table_head]);
         text.extend(families.iter().map(metric_row));
     }
     text.push_str("\n## Health rules\n\nSee [Monitoring](monitoring.md#health-rules) for how they are applied.\n\n");
     text.push_str("| Rule | Severity | Condition | Grace | Alert after | Remedy |\n|---|---|---|---|---|---|\n");
-    text.extend(rules::all().map(rule_row));
+    text.extend(rules::all_rules().map(rule_row));
     assert_generated("docs/metrics.md", &text);
 }
 
 #[test]
 fn alert_file_matches_the_rules() {
-    let alerts: String = rules::all().filter_map(prometheus_alert).collect();
+    let alerts: String = rules::all_rules().filter_map(prometheus_alert).collect();
     assert_generated("tools/monitoring/alerts.yml", &alerts);
 }
 
 #[test]
 fn the_dashboard_uses_only_metrics_that_exist() {
-    let known: BTreeSet<_> = SECTIONS.iter().flat_map(|(_, it)| *it).map(exposed_name).collect();
+    let known: BTreeSet<_> =
+        METRIC_SECTIONS.iter().flat_map(|(_, it)| *it).map(exposed_name).collect();
     let dashboard =
         std::fs::read_to_string(repository_path("tools/monitoring/dashboard.json")).unwrap();
     let words = dashboard.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');

@@ -12,8 +12,10 @@ use crate::{ClusterHealth, Digest, PeerReport, RedisListener};
 /// Returns the summary of a node that answers 50 commands per second and cannot reach n3.
 fn busy_digest(samples: u64) -> Digest {
     let mut digests = run_monitor(samples, |it, n| {
-        it.commands.outcomes.insert(("native", "get".to_owned(), "ok".to_owned()), 100 * n);
-        it.commands.outcomes.insert(("native", "get".to_owned(), "not_leader".to_owned()), 9 * n);
+        it.command_stats.outcomes.insert(("native", "get".to_owned(), "ok".to_owned()), 100 * n);
+        it.command_stats
+            .outcomes
+            .insert(("native", "get".to_owned(), "not_leader".to_owned()), 9 * n);
         it.report.peers[1].up = false;
     });
     digests.pop().unwrap()

@@ -41,7 +41,7 @@ impl Bootstrap {
         NewCluster { nodes, groups, random }: NewCluster,
         decode: impl FnOnce(&[u8]) -> Result<ShardMap, E>,
     ) -> Result<Cluster, String> {
-        let founders = self.founding.founders;
+        let founders = self.founding_config.founders;
         let cluster = match origin {
             StartMode::Founder => random
                 .map_or(founders.derived_id(groups), |random| founders.random_id(groups, random)),
@@ -55,7 +55,7 @@ impl Bootstrap {
             let map = ShardMap::initial(nodes, began.groups).map_err(|error| error.to_string())?;
             map.with_lanes(began.lanes).map_err(|error| error.to_string())?
         };
-        let founding_config = FoundingConfig { founders: began.founders, ..self.founding };
+        let founding_config = FoundingConfig { founders: began.founders, ..self.founding_config };
         Ok(Cluster { cluster, founding_config, groups, map })
     }
 }

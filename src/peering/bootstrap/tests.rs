@@ -88,7 +88,7 @@ fn a_blocked_node_reports_the_reason() {
     let foreign = founders(3).derived_id(6);
     assert_eq!(decide(&mut node, |node| Some(member_reply(node, foreign, false))), Ok(None));
     assert!(node.blocker().unwrap().contains("--initial-nodes must be the same"));
-    node.founding.groups = Some(24);
+    node.founding_config.groups = Some(24);
     let refused =
         decide(&mut node, |node| Some(member_reply(node, founders(2).random_id(6, 9), false)));
     let refused = refused.unwrap_err().to_string();
@@ -133,7 +133,7 @@ fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
         let (old, new) = (founders(count).random_id(2, 8), founders(count).random_id(6, 9));
         let cluster_of = |node| if node == NodeId(4) { old } else { new };
         let mut wiped = new_node(N1, count, InitialState::Existing, Time(0));
-        wiped.founding.groups = Some(6);
+        wiped.founding_config.groups = Some(6);
         for node in [NodeId(4), NodeId(5)] {
             let (cluster, address) = (cluster_of(node), Some(node.to_string()));
             wiped.handle_hello(

@@ -11,7 +11,7 @@ fn is_even(owners: &[u8], holders: &[u8]) -> bool {
     max_minus_min(holders.iter().map(count)) <= 1
 }
 
-fn moves(before: &[u8], after: &[u8]) -> usize {
+fn count_moves(before: &[u8], after: &[u8]) -> usize {
     before.iter().zip(after).filter(|(before, after)| before != after).count()
 }
 
@@ -25,8 +25,12 @@ fn even_out_moves_the_fewest_items() {
             let mut after = before.clone();
             assign_evenly(&mut after, holders);
             assert!(is_even(&after, holders), "{before:?} to {after:?}");
-            let fewest = even.iter().map(|way| moves(&before, way)).min().expect("some way");
-            assert_eq!(moves(&before, &after), fewest, "{before:?} to {after:?} of {holders:?}");
+            let fewest = even.iter().map(|way| count_moves(&before, way)).min().expect("some way");
+            assert_eq!(
+                count_moves(&before, &after),
+                fewest,
+                "{before:?} to {after:?} of {holders:?}"
+            );
             let mut again = after.clone();
             assign_evenly(&mut again, holders);
             assert_eq!(again, after, "what is even stays");

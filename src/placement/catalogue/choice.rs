@@ -20,9 +20,9 @@ pub struct Criteria {
     /// The cluster whose backup the operator has asked for.
     pub source: Option<ClusterId>,
     /// The cluster that is restored into; `None` for a reader that changes nothing.
-    pub target: Option<ClusterId>,
+    pub target_cluster: Option<ClusterId>,
     /// The backup that an interrupted restore has chosen as the newest.
-    pub resumed: Option<u64>,
+    pub resumed_backup: Option<u64>,
 }
 
 /// The backups that match a `Criteria`.
@@ -53,7 +53,7 @@ impl Criteria {
             runs.iter().filter(move |run| run.cluster().is_none_or(|it| cluster.accepts(it)))
         };
         let is_resumed =
-            |run: &&StoredBackup| run.identity.is_some_and(|it| Some(it.0) == self.resumed);
+            |run: &&StoredBackup| run.identity.is_some_and(|it| Some(it.0) == self.resumed_backup);
         if let Some(run) = of(self.source.unwrap_or_default()).find(is_resumed) {
             let warning = (runs.first() != Some(run)).then(|| {
                 format!(
@@ -66,7 +66,7 @@ impl Criteria {
         let cluster =
             self.source.or_else(|| runs.iter().find_map(StoredBackup::cluster)).unwrap_or_default();
         let warning = match describe_mixed_clusters(runs).filter(|_| self.source.is_none()) {
-            Some(several) if self.target.is_some_and(|it| !it.accepts(cluster)) => {
+            Some(several) if self.target_cluster.is_some_and(|it| !it.accepts(cluster)) => {
                 return Err(format!(
                     "{several}; name one of these backups, or a cluster with --from-cluster"
                 ));

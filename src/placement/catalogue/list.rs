@@ -110,7 +110,9 @@ impl Catalogue {
             CatalogueChange::Schedule(schedule) => {
                 let goes_on = |it: &&Schedule| {
                     version.rules().guards_backups()
-                        && schedule.as_ref().is_some_and(|new| new.root() == it.root())
+                        && schedule
+                            .as_ref()
+                            .is_some_and(|new| new.root_location() == it.root_location())
                 };
                 let continued = self.schedule.as_ref().filter(goes_on);
                 self.began_ms = continued.map(|it| self.began_ms.unwrap_or(it.since_ms));
@@ -143,7 +145,7 @@ impl Catalogue {
     }
 
     /// Returns the schedule's location if a backup is due. A new schedule is due at once, to expose misconfiguration.
-    pub(crate) fn due(&self, now_ms: u64) -> Option<&str> {
+    pub(crate) fn location_if_due(&self, now_ms: u64) -> Option<&str> {
         let schedule = self.schedule.as_ref()?;
         let period = |ms: u64| ms / 1_000 / u64::from(schedule.every_s.max(1));
         let is_current = |it: &BackupEntry| {
@@ -159,11 +161,13 @@ impl Catalogue {
     /// # Errors
     /// If it is. The message names the enclosing backup.
     pub fn check_not_nested(&self, schedule: &Schedule) -> Result<(), String> {
-        let holds_it = |it: &&BackupEntry| match schedule.root().strip_prefix(&it.location) {
+        let holds_it = |it: &&BackupEntry| match schedule.root_location().strip_prefix(&it.location)
+        {
             Some(rest) => rest.is_empty() || it.node.is_some() && rest.starts_with('/'),
             None => false,
         };
-        let is_new = self.schedule.as_ref().is_none_or(|it| it.root() != schedule.root());
+        let is_new =
+            self.schedule.as_ref().is_none_or(|it| it.root_location() != schedule.root_location());
         self.backups.iter().find(holds_it).filter(|_| is_new).map_or(Ok(()), |it| {
             Err(format!("{} is a backup: give the schedule a location of its own", it.location))
         })
@@ -225,7 +229,7 @@ impl Schedule {
         self.keep == Self::KEEP_ALL
     }
 
-    fn root(&self) -> &str {
+    fn root_location(&self) -> &str {
         self.to.trim_end_matches('/')
     }
 

@@ -14,4 +14,4 @@ pub use self::list::{
 };
 pub use self::location::{BackupName, has_ignored_suffix};
 pub use self::retention::Stage;
-pub use self::runner::{BackupAccess, BackupRunner, Failure, RESTORING_ERROR};
+pub use self::runner::{BackupAccess, BackupFailure, BackupRunner, RESTORING_ERROR};

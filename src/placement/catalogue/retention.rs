@@ -69,7 +69,10 @@ impl Catalogue {
     ///
     /// Age is measured from the newest backup, and a retention time keeps at least one backup per period in it. So
     /// neither a failing schedule nor a clock jump expires all backups.
-    pub(super) fn expired(&self, exists: impl Fn(&BackupEntry) -> bool) -> Vec<&BackupEntry> {
+    pub(super) fn expired_backups(
+        &self,
+        exists: impl Fn(&BackupEntry) -> bool,
+    ) -> Vec<&BackupEntry> {
         let Some(Schedule { every_s, keep, keep_s, .. }) = self.schedule else { return Vec::new() };
         let (mut verified, mut complete, mut newest_ms) = (0, 0, 0);
         let mut expired = Vec::new();
@@ -95,7 +98,7 @@ impl Catalogue {
             let is_ours = self.schedule.as_ref().is_some_and(|it| it.owns_location(&note.location));
             return note.node.is_none() || is_ours && note.stage() == Stage::Running;
         };
-        let is_expired = || self.expired(|_| true).contains(&known);
+        let is_expired = || self.expired_backups(|_| true).contains(&known);
         match (known.stage(), note.stage()) {
             _ if note.node.is_none() => known.node.is_none() || known.stage() == Stage::Complete,
             _ if known.node.is_none() => false,

@@ -46,14 +46,14 @@ pub trait BackupAccess {
 /// The failure of a node's scheduled backup work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Failure {
+pub struct BackupFailure {
     /// The error message, including the remedy.
     pub cause: String,
     /// See [`BackupWork::misses_backups`](crate::BackupWork::misses_backups).
     pub misses_backups: bool,
 }
 
-impl From<String> for Failure {
+impl From<String> for BackupFailure {
     fn from(cause: String) -> Self {
         Self { cause, misses_backups: false }
     }
@@ -66,7 +66,7 @@ pub struct BackupRunner<'a> {
 }
 
 /// The catalogue, and the sizes that this node found for its backups in the store.
-struct Scan {
+struct StoreScan {
     catalogue: Catalogue,
     /// The stored bytes of each backup, by location. A backup whose lookup failed counts as neither kept nor gone.
     sizes: BTreeMap<String, u64>,
@@ -84,7 +84,7 @@ impl<'a> BackupRunner<'a> {
     ///
     /// # Errors
     /// If the shard master or the store fails, or the store lacks the backups that are listed.
-    pub fn run(&mut self, chores: &Tasks) -> Result<(), Failure> {
+    pub fn run(&mut self, chores: &Tasks) -> Result<(), BackupFailure> {
         let mut survey = self.scan_store()?;
         let Some(Schedule { to, .. }) = survey.catalogue.schedule.clone() else { return Ok(()) };
         check_root(&to)?;
@@ -103,8 +103,8 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Looks up every scheduled backup in the store, and corrects the catalogue where they disagree.
-    fn scan_store(&mut self) -> Result<Scan, String> {
-        let mut survey = Scan {
+    fn scan_store(&mut self) -> Result<StoreScan, String> {
+        let mut survey = StoreScan {
             catalogue: self.backup_io.catalogue()?,
             sizes: BTreeMap::new(),
             errors: Vec::new(),
@@ -166,7 +166,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Whether a backup that was not found is really deleted, rather than on another node's disk or an unmounted share.
-    fn is_deleted(&mut self, survey: &Scan, entry: &BackupEntry) -> Result<bool, String> {
+    fn is_deleted(&mut self, survey: &StoreScan, entry: &BackupEntry) -> Result<bool, String> {
         let is_beside = |it: &&BackupEntry| {
             !is_directory(&entry.location)
                 || it.node == entry.node
@@ -179,7 +179,12 @@ impl<'a> BackupRunner<'a> {
 
     /// Fails if `root` looks like an unmounted network share. Backups in the empty mount point would fill the node's
     /// own disk, and be hidden once the share is mounted again.
-    fn check_mounted(&self, survey: &Scan, root: &str, doubts: bool) -> Result<(), Failure> {
+    fn check_mounted(
+        &self,
+        survey: &StoreScan,
+        root: &str,
+        doubts: bool,
+    ) -> Result<(), BackupFailure> {
         let is_own = |it: &&BackupEntry| it.node == Some(self.node);
         let own = survey.catalogue.complete_backups().find(is_own);
         let missing = match own {
@@ -195,21 +200,25 @@ impl<'a> BackupRunner<'a> {
             "{location} is gone: mount {root} again or, if it was emptied, run `sunstar ctl backups unschedule` and set \
              the schedule anew"
         );
-        Err(Failure { cause, misses_backups: own.is_some() })
+        Err(BackupFailure { cause, misses_backups: own.is_some() })
     }
 
     /// Takes a backup and returns its location. It is listed before any file is written, so a crash orphans no files.
-    fn back_up(&mut self, survey: &Scan, root: &str) -> Result<String, String> {
+    fn back_up(&mut self, survey: &StoreScan, root: &str) -> Result<String, String> {
         self.check_not_restoring()?;
         let (location, node) = (self.backup_io.name(root)?, Some(self.node));
         let entry = BackupEntry { location: location.clone(), node, ..BackupEntry::default() };
-        if !self.record(entry.clone())? {
+        if !self.record_entry(entry.clone())? {
             return Err("the schedule has changed while a backup began".to_owned());
         }
         let earlier = survey.intact_backups().next().map(|it| it.location.as_str());
-        let cause = match self.create(&location, earlier) {
+        let cause = match self.create_backup(&location, earlier) {
             Ok((cut_ms, bytes)) => {
-                if self.record(BackupEntry { cut_ms: Some(cut_ms), bytes, ..entry.clone() })? {
+                if self.record_entry(BackupEntry {
+                    cut_ms: Some(cut_ms),
+                    bytes,
+                    ..entry.clone()
+                })? {
                     self.backup_io.log(&location, "is complete");
                     return Ok(location);
                 }
@@ -223,14 +232,18 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Takes a backup and verifies it. Fails if the `earlier` backup has vanished, which means the store was swapped.
-    fn create(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String> {
+    fn create_backup(
+        &mut self,
+        location: &str,
+        earlier: Option<&str>,
+    ) -> Result<(u64, u64), String> {
         let taken = self.backup_io.take(location)?;
         self.verify_backup(location)?;
         self.check_exists(earlier).map(|()| taken)
     }
 
     /// Deletes expired backups. `fresh` is the backup that this node has just taken and verified.
-    fn prune(&mut self, survey: &Scan, fresh: Option<&str>) -> Result<(), String> {
+    fn prune(&mut self, survey: &StoreScan, fresh: Option<&str>) -> Result<(), String> {
         let Some(successor) = survey.intact_backups().next() else { return Ok(()) };
         // Newer backups that were not found are on other nodes' disks, and those nodes manage them.
         let exists = |it: &BackupEntry| {
@@ -241,7 +254,7 @@ impl<'a> BackupRunner<'a> {
         };
         let earlier: Vec<_> =
             survey.catalogue.scheduled().skip_while(|it| *it != successor).skip(1).collect();
-        let mut expired = survey.catalogue.expired(exists);
+        let mut expired = survey.catalogue.expired_backups(exists);
         expired.retain(|it| earlier.contains(it) && self.can_access(survey, it));
         if !expired.is_empty() && fresh != Some(&successor.location) {
             self.verify_backup(&successor.location)?;
@@ -262,7 +275,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Whether this node has access to the storage that holds the backup `entry`.
-    fn can_access(&self, survey: &Scan, entry: &BackupEntry) -> bool {
+    fn can_access(&self, survey: &StoreScan, entry: &BackupEntry) -> bool {
         let shares_store = !is_directory(&entry.location)
             || entry.node == Some(self.node)
             || survey.intact_backups().any(|it| it.node == entry.node);
@@ -272,7 +285,7 @@ impl<'a> BackupRunner<'a> {
     /// Marks a backup as discarded and assigns it to this node, which can access its files. Returns whether that worked.
     fn mark_discarded(&mut self, entry: &BackupEntry, bytes: u64) -> Result<bool, String> {
         let (node, bytes) = (Some(self.node), bytes.max(1));
-        self.record(BackupEntry { node, cut_ms: None, bytes, ..entry.clone() })
+        self.record_entry(BackupEntry { node, cut_ms: None, bytes, ..entry.clone() })
     }
 
     /// Deletes a backup. Keeps its catalogue entry if backup `neighbour` is also missing: the storage may be unmounted.
@@ -302,7 +315,7 @@ impl<'a> BackupRunner<'a> {
 
     /// Records `entry` in the catalogue, and returns whether the catalogue now has it in the same lifecycle stage. The
     /// change is checked here first, because a shard master of release 0.1.3 would accept any.
-    fn record(&mut self, entry: BackupEntry) -> Result<bool, String> {
+    fn record_entry(&mut self, entry: BackupEntry) -> Result<bool, String> {
         let (location, stage) = (entry.location.clone(), entry.stage());
         let (change, mut catalogue) = (CatalogueChange::Note(entry), self.backup_io.catalogue()?);
         if catalogue.accepts_change(&change) {
@@ -318,12 +331,12 @@ impl<'a> BackupRunner<'a> {
     }
 }
 
-impl Scan {
+impl StoreScan {
     fn has_size(&self, entry: &BackupEntry) -> bool {
         self.sizes.contains_key(&entry.location)
     }
 
-    fn check_no_errors(&self) -> Result<(), Failure> {
+    fn check_no_errors(&self) -> Result<(), BackupFailure> {
         self.errors.first().map_or(Ok(()), |cause| {
             Err(format!("{cause}. If that backup is lost, run `sunstar ctl backups forget` on it")
                 .into())

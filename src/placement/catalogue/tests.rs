@@ -42,7 +42,7 @@ fn add_unverified(catalogue: &mut Catalogue, location: &str, node: Option<NodeId
 
 /// Returns the hours in which the expired backups started.
 fn expired_hours(catalogue: &Catalogue) -> Vec<u64> {
-    catalogue.expired(|_| true).iter().map(|it| it.begun_ms / HOUR_MS).collect()
+    catalogue.expired_backups(|_| true).iter().map(|it| it.begun_ms / HOUR_MS).collect()
 }
 
 #[test]
@@ -51,9 +51,12 @@ fn one_backup_is_due_in_each_period_until_it_is_verified() {
     add_unverified(&mut catalogue, "by hand", None);
     add_unverified(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", Some(NodeId(1)));
     catalogue.apply(&backup_change(1, None, 0), HOUR_MS + 7, NEWEST_VERSION);
-    assert_eq!(catalogue.due(HOUR_MS + 8), Some("/b"));
+    assert_eq!(catalogue.location_if_due(HOUR_MS + 8), Some("/b"));
     catalogue.apply(&backup_change(1, Some(1), 9), HOUR_MS + 9, NEWEST_VERSION);
-    assert_eq!([2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.due(at)), [None, Some("/b")]);
+    assert_eq!(
+        [2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.location_if_due(at)),
+        [None, Some("/b")]
+    );
 }
 
 #[test]

@@ -28,7 +28,7 @@ impl MapDraft {
             info.preferred_leader = *leader;
         }
         for &(first, last, to) in &amendment.slots {
-            let stays = self.map.active().any(|it| it.id == to);
+            let stays = self.map.active_groups().any(|it| it.id == to);
             let owners = self.map.owners_mut().get_mut(usize::from(first)..=usize::from(last));
             owners.filter(|_| stays).ok_or(Refusal::NoChange)?.fill(to);
         }

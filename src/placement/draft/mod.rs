@@ -361,7 +361,7 @@ impl MapDraft {
     }
 
     fn eligible_nodes(&self) -> Vec<NodeId> {
-        self.policy.hosts(&self.map)
+        self.policy.eligible_nodes(&self.map)
     }
 
     /// Spreads every group's replicas evenly over zones and eligible nodes, then chooses the leaders.
@@ -381,7 +381,7 @@ impl MapDraft {
 
     /// Spreads the slots evenly over the groups that are not leaving.
     fn balance_slots(&mut self) {
-        let serving: Vec<GroupId> = self.map.active().map(|group| group.id).collect();
+        let serving: Vec<GroupId> = self.map.active_groups().map(|group| group.id).collect();
         self.map.layout = Layout::Manual;
         assign_evenly(self.map.owners_mut(), &serving);
     }

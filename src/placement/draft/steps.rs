@@ -129,7 +129,7 @@ impl MapDraft {
         to: GroupId,
         runs: &[(u16, u16)],
     ) -> Result<(), Refusal> {
-        let stays = self.map.active().any(|it| it.id == to);
+        let stays = self.map.active_groups().any(|it| it.id == to);
         if !stays || self.policy.is_fixed(from) || self.policy.is_fixed(to) {
             return Err(Refusal::NoChange);
         }

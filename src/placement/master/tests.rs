@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use sunstar_base::{NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::*;
-use crate::{META, NodeInfo, PolicyChange, REPLICAS};
+use crate::{DEFAULT_REPLICAS, META, NodeInfo, PolicyChange};
 
 fn node_info(id: u64) -> NodeInfo {
     let (client_address, peer_address) = (format!("host{id}:1"), format!("host{id}:2"));
@@ -81,7 +81,7 @@ fn with_lanes(nodes: u64, groups: u32, lanes: u16) -> Result<ShardMap, Refusal> 
     new_master(nodes, groups).latest().clone().with_lanes(lanes)
 }
 
-fn elect(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
+fn set_lane_leader(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
     apply(master, &Command::SetLeader { group: GroupId(1).with_lane(lane), leader: NodeId(leader) })
 }
 
@@ -103,13 +103,16 @@ fn a_first_map_has_lanes_only_if_asked() {
 fn a_lane_keeps_its_manual_leader_until_a_full_rebalance() {
     let mut master = Master::new(with_lanes(3, 1, 2).expect("valid"));
     assert_eq!(lane_leaders(&master), [1, 2]);
-    assert_eq!(elect(&mut master, 1, 3), Ok(2));
+    assert_eq!(set_lane_leader(&mut master, 1, 3), Ok(2));
     for first in [2, 1] {
-        elect(&mut master, 0, first).expect("a member");
+        set_lane_leader(&mut master, 0, first).expect("a member");
         assert_eq!(lane_leaders(&master), [first, 3]);
     }
-    assert_eq!(elect(&mut master, 1, 4), Err(Refusal::UnknownNode(NodeId(4))));
-    assert_eq!(elect(&mut master, 2, 2), Err(Refusal::UnknownGroup(GroupId(1).with_lane(2))));
+    assert_eq!(set_lane_leader(&mut master, 1, 4), Err(Refusal::UnknownNode(NodeId(4))));
+    assert_eq!(
+        set_lane_leader(&mut master, 2, 2),
+        Err(Refusal::UnknownGroup(GroupId(1).with_lane(2)))
+    );
 
     for (is_pinned, leaders) in [(true, [1, 3]), (false, [1, 2])] {
         let mut master = master.clone();
@@ -124,9 +127,9 @@ fn a_lane_keeps_its_manual_leader_until_a_full_rebalance() {
 #[test]
 fn other_lanes_avoid_a_manually_chosen_leader() {
     let mut master = Master::new(with_lanes(3, 1, 3).expect("valid"));
-    elect(&mut master, 1, 3).expect("a member");
+    set_lane_leader(&mut master, 1, 3).expect("a member");
     assert_eq!(lane_leaders(&master), [1, 3, 2]);
-    elect(&mut master, 2, 1).expect("a member");
+    set_lane_leader(&mut master, 2, 1).expect("a member");
     assert_eq!(lane_leaders(&master), [1, 3, 1], "a node may be relieved of all lanes");
 }
 
@@ -307,7 +310,7 @@ fn check_invariants(master: &Master, by_hand: bool) {
         assert!(group.id.base() < master.next_group());
         assert!(group.members.iter().all(|member| hosts.contains(member)), "{group:?}: {hosts:?}");
         assert!(group.members.is_sorted_by(|a, b| a < b), "{group:?}");
-        assert!(by_hand || group.members.len() == hosts.len().min(REPLICAS), "{group:?}");
+        assert!(by_hand || group.members.len() == hosts.len().min(DEFAULT_REPLICAS), "{group:?}");
         assert!(group.members.contains(&group.preferred_leader), "{group:?}");
         let owns = map.owned_slots(group.id).len();
         assert!(owns == 0 || !map.leaving.contains(&group.id), "{group:?} owns {owns}");

@@ -137,7 +137,8 @@ fn gather_in_one_group(facts: &Stats, master: &Master, layout: Layout) -> Option
     if !is_new && !matches!(layout, Layout::Gathered | Layout::Pinned) {
         return None;
     }
-    let (counts, mut groups): (_, Vec<&GroupInfo>) = (map.slot_counts(), map.active().collect());
+    let (counts, mut groups): (_, Vec<&GroupInfo>) =
+        (map.slot_counts(), map.active_groups().collect());
     let up = |group: &GroupInfo| group.members.iter().filter(|it| !facts.down.contains(it)).count();
     // Prefer a group that already owns most or some slots, because fewer have to move.
     let halves = |group: &GroupInfo| counts.get(&group.id).map(|it| it.div_ceil(SLOT_COUNT / 2));

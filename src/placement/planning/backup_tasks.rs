@@ -62,7 +62,7 @@ pub(super) fn assign_tasks(situation: &PlanInput<'_>) -> BTreeMap<NodeId, Tasks>
     let rank = |&&(node, work): &&(NodeId, _)| {
         (seconds_since_failure(situation, work).unwrap_or(u64::MAX), Some(node) == last)
     };
-    if let Some(to) = catalogue.due(situation.now.0 / 1_000)
+    if let Some(to) = catalogue.location_if_due(situation.now.0 / 1_000)
         && let Some(&(taker, _)) = workers.iter().rev().max_by_key(rank)
     {
         let back_up = Some(to.to_owned());

@@ -29,9 +29,9 @@ const BATCH_STEPS_MAX: usize = 64;
 /// A memory imbalance between two nodes: `fuller_node` has a clearly higher utilization than the target node.
 struct MemoryGap<'a> {
     input: &'a PlanInput<'a>,
-    usage: &'a BTreeMap<NodeId, Footprint>,
+    footprints: &'a BTreeMap<NodeId, Footprint>,
     fuller_node: NodeId,
-    target: NodeId,
+    target_node: NodeId,
     /// Twice the bytes that must move for the two nodes to be equally full.
     bytes: u64,
 }
@@ -104,15 +104,15 @@ fn relieve_node(situation: &PlanInput<'_>, floor: Utilization) -> Option<Proposa
 impl<'a> MemoryGap<'a> {
     fn between_nodes(
         input: &'a PlanInput<'a>,
-        usage: &'a BTreeMap<NodeId, Footprint>,
+        footprints: &'a BTreeMap<NodeId, Footprint>,
         fuller_node: NodeId,
-        target: NodeId,
+        target_node: NodeId,
     ) -> Self {
-        let gap = Self { input, usage, fuller_node, target, bytes: 0 };
+        let gap = Self { input, footprints, fuller_node, target_node, bytes: 0 };
         Self {
-            bytes: 2 * usage[&fuller_node]
+            bytes: 2 * footprints[&fuller_node]
                 .bytes
-                .saturating_sub(gap.balanced_bytes(fuller_node, &[fuller_node, target])),
+                .saturating_sub(gap.balanced_bytes(fuller_node, &[fuller_node, target_node])),
             ..gap
         }
     }
@@ -120,18 +120,18 @@ impl<'a> MemoryGap<'a> {
     /// Returns the bytes that `node` would hold if all `peers` were equally full.
     fn balanced_bytes(&self, node: NodeId, peers: &[NodeId]) -> u64 {
         let whole = |node: &NodeId| u128::from(self.input.facts.capacity(*node).soft_limit);
-        let bytes: u64 = peers.iter().map(|it| self.usage[it].bytes).sum();
+        let bytes: u64 = peers.iter().map(|it| self.footprints[it].bytes).sum();
         let fair = u128::from(bytes) * whole(&node) / peers.iter().map(whole).sum::<u128>();
         u64::try_from(fair).expect("a part of the bytes")
     }
 
     /// Returns the memory utilization of `node` with `more` additional bytes.
-    fn usage(&self, node: NodeId, more: u64) -> Utilization {
-        self.input.facts.utilization(node, self.usage[&node].bytes + more)
+    fn utilization(&self, node: NodeId, more: u64) -> Utilization {
+        self.input.facts.utilization(node, self.footprints[&node].bytes + more)
     }
 
     fn propose_step(&self, groups: &[&GroupInfo]) -> Option<Proposal> {
-        let Self { input, fuller_node: from, target: to, .. } = *self;
+        let Self { input, fuller_node: from, target_node: to, .. } = *self;
         let may_go = |it: &&&GroupInfo| {
             let is_up = it.members.iter().all(|node| !input.facts.down.contains(node));
             is_up && input.policy.may_replace(&it.members, from, to)
@@ -143,30 +143,38 @@ impl<'a> MemoryGap<'a> {
         let (what, action) =
             whole.or_else(|| groups.iter().find_map(|it| self.split_group(it.1)))?;
         let [most, least] = [from, to].map(|node| {
-            format!("{} ({}%)", mebibytes(self.usage[&node].bytes), self.usage(node, 0).percent())
+            format!(
+                "{} ({}%)",
+                mebibytes(self.footprints[&node].bytes),
+                self.utilization(node, 0).percent()
+            )
         });
         let reason = format!("{from} holds {most} and {to} {least}: {what}");
         let delay =
-            if self.usage(from, 0) > Utilization::CRITICAL { Micros(0) } else { COPY_DELAY };
+            if self.utilization(from, 0) > Utilization::CRITICAL { Micros(0) } else { COPY_DELAY };
         Some(Proposal { reason, action, delay })
     }
 
     /// Whether moving `bytes` helps: the target must stay below the source's old utilization by a quarter of the gap.
     fn is_worth_moving(&self, bytes: u64) -> bool {
-        let [most, least] = [self.fuller_node, self.target].map(|node| self.usage(node, 0).0);
-        bytes >= (self.usage[&self.fuller_node].bytes / 100).max(1)
-            && self.usage(self.target, bytes).0 <= most - (most - least) / 4
-            && self.input.facts.fits(self.target, self.usage[&self.target].bytes + bytes)
+        let [most, least] =
+            [self.fuller_node, self.target_node].map(|node| self.utilization(node, 0).0);
+        bytes >= (self.footprints[&self.fuller_node].bytes / 100).max(1)
+            && self.utilization(self.target_node, bytes).0 <= most - (most - least) / 4
+            && self
+                .input
+                .facts
+                .fits(self.target_node, self.footprints[&self.target_node].bytes + bytes)
     }
 
     /// Whether a recent automatic step may be reversed before its cooldown ends, because a node is filling up.
     fn may_undo_step(&self) -> bool {
-        self.usage(self.fuller_node, 0) > Utilization::HALF
+        self.utilization(self.fuller_node, 0) > Utilization::HALF
     }
 
     fn would_undo_recent_move(&self, group: &GroupInfo) -> bool {
         let mut formerly = self.input.past_layouts(group.id);
-        !self.may_undo_step() && formerly.any(|former| former.members.contains(&self.target))
+        !self.may_undo_step() && formerly.any(|former| former.members.contains(&self.target_node))
     }
 
     /// Whether earlier steps of this batch move slots out of `group`. A new replica would still have to copy those slots.
@@ -183,7 +191,7 @@ impl<'a> MemoryGap<'a> {
         .then(|| {
             let groups = vec![(
                 group.id,
-                with_member_replaced(&group.members, self.fuller_node, self.target),
+                with_member_replaced(&group.members, self.fuller_node, self.target_node),
             )];
             let what = format!("move {} with {}", group.id, mebibytes(bytes));
             (what, Action::Place { groups, lost_nodes: Vec::new() })
@@ -192,7 +200,7 @@ impl<'a> MemoryGap<'a> {
 
     fn split_group(&self, group: &GroupInfo) -> Option<(String, Action)> {
         let PlanInput { facts, map, policy, .. } = *self.input;
-        let members = with_member_replaced(&group.members, self.fuller_node, self.target);
+        let members = with_member_replaced(&group.members, self.fuller_node, self.target_node);
         let split = GroupSplit { facts, map, policy, group: group.id, members };
         let barred = self
             .input
@@ -205,11 +213,11 @@ impl<'a> MemoryGap<'a> {
     /// Estimates the bytes to move so that the source or target node reaches the mean utilization of their zones.
     fn bytes_to_move(&self) -> u64 {
         let zone_of = |node: &NodeId| self.input.policy.zones.get(node);
-        let zones = [self.fuller_node, self.target].map(|node| zone_of(&node));
+        let zones = [self.fuller_node, self.target_node].map(|node| zone_of(&node));
         let peers: Vec<_> =
             self.input.candidates().into_iter().filter(|it| zones.contains(&zone_of(it))).collect();
-        let [above, below] = [self.fuller_node, self.target]
-            .map(|it| self.usage[&it].bytes.abs_diff(self.balanced_bytes(it, &peers)));
+        let [above, below] = [self.fuller_node, self.target_node]
+            .map(|it| self.footprints[&it].bytes.abs_diff(self.balanced_bytes(it, &peers)));
         above.min(below).clamp(self.bytes / 4, self.bytes / 2)
     }
 }

@@ -78,7 +78,7 @@ impl Stats {
     /// The nodes that may be given a replica now.
     pub(super) fn available_nodes(&self, map: &ShardMap, policy: &Policy) -> Vec<NodeId> {
         let is_there = |node: &NodeId| !self.down.contains(node) && !policy.away.contains(node);
-        policy.hosts(map).into_iter().filter(is_there).collect()
+        policy.eligible_nodes(map).into_iter().filter(is_there).collect()
     }
 
     pub(super) fn utilization(&self, node: NodeId, bytes: u64) -> Utilization {

@@ -21,7 +21,7 @@ fn new_flags(situation: &PlanInput<'_>) -> Overrides {
 /// Explains why `--replicas` has no effect yet. All nodes must be up, since members are chosen regardless of health.
 pub(super) fn wait_reason(situation: &PlanInput<'_>) -> Option<String> {
     let replicas = new_flags(situation).replicas?;
-    let hosts = situation.policy.hosts(situation.map);
+    let hosts = situation.policy.eligible_nodes(situation.map);
     let up = hosts.iter().filter(|&&node| situation.downtime_s(node).is_none()).count();
     let lanes = situation.map.lanes.iter().map(|it| it.id.lane() + 1).max().unwrap_or(1);
     if lanes > replicas.into() {

@@ -97,7 +97,7 @@ impl MismatchCause {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gathering::tests::node;
+    use crate::gathering::tests::node_info;
 
     fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
@@ -106,7 +106,7 @@ mod tests {
     /// Returns the membership mismatches of g1 on three nodes, where n1 reports `state` and n3 is down if `is_down`.
     fn mismatches_for(state: &NodeState, is_down: bool) -> Vec<String> {
         let (map, silent) =
-            (ShardMap::initial((1..=3).map(node).collect(), 1).unwrap(), NodeState::default());
+            (ShardMap::initial((1..=3).map(node_info).collect(), 1).unwrap(), NodeState::default());
         let third = if is_down { Health::Down(9) } else { Health::Up(9, &silent) };
         let health = [Health::Up(9, state), Health::Up(9, &silent), third];
         mismatches(&map, &node_ids(&[1, 2, 3]).into_iter().zip(health).collect())

@@ -60,23 +60,23 @@ impl Plan {
         // While any replica is down, only repairs and drains run.
         let concerns: &[StepFinder] = if is_whole {
             &[
-                repair::repair,
-                repair::drain,
+                repair::propose_repair,
+                repair::continue_drain,
                 repair::mark_lost_nodes,
-                repair::reinstate,
+                repair::reinstate_node,
                 repair::add_replicas,
-                zones::spread,
+                zones::spread_across_zones,
                 zones::move_leaders,
             ]
         } else {
-            &[repair::repair, repair::drain, repair::mark_lost_nodes]
+            &[repair::propose_repair, repair::continue_drain, repair::mark_lost_nodes]
         };
         let next_step = concerns
             .iter()
             .find_map(|concern| {
                 validate_proposal(situation, &concern(situation, &mut waits)?, &mut waits)
             })
-            .or_else(|| balance(situation, is_whole, &mut waits));
+            .or_else(|| propose_balancing(situation, is_whole, &mut waits));
         waits.extend(members::mismatches(situation.map, &situation.health));
         Self { next_step, nodes_to_readmit, wait_reasons: waits }
     }
@@ -120,7 +120,7 @@ fn validate_proposal(
 
 /// Balances memory, splits large groups, and then balances load. Without `--balance`, slots are still spread over more
 /// groups under memory pressure.
-fn balance(
+fn propose_balancing(
     situation: &PlanInput<'_>,
     is_whole: bool,
     waits: &mut Vec<String>,

@@ -56,7 +56,7 @@ pub(super) fn improve_placement(
     plain: &MapDraft,
     freedom: PlacementOptions,
 ) -> MapDraft {
-    let (before, hosts) = (master.latest(), plain.policy.hosts(&plain.map));
+    let (before, hosts) = (master.latest(), plain.policy.eligible_nodes(&plain.map));
     let [old, new] = [before, &plain.map].map(|map| facts.sizes.by_group(map));
     let [former_owners, owners] = [before, &plain.map].map(ShardMap::slot_counts);
     let (kept_bytes, leaving_bytes, reused_bytes) = Default::default();

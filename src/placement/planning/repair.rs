@@ -123,7 +123,10 @@ fn new_evacuation<'a>(situation: &PlanInput<'a>) -> Evacuation<'a> {
 }
 
 /// Proposes rebuilding, on other nodes, the replicas of nodes that have been down for too long.
-pub(super) fn repair(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn propose_repair(
+    situation: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<Proposal> {
     let gone = overdue_nodes(situation, waits);
     let RebuildPlan { batch, split_step, blocked_groups, .. } = RebuildPlan::new(situation, &gone);
     waits.extend(
@@ -147,7 +150,7 @@ pub(super) fn repair(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Opti
 /// Marks nodes as replaced if they stay down and hold no replica, for example after their groups were removed.
 pub(super) fn mark_lost_nodes(situation: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
     let (policy, after_s) = (situation.policy, u64::from(situation.policy.replace_after_s));
-    let mut lost_nodes = policy.hosts(situation.map);
+    let mut lost_nodes = policy.eligible_nodes(situation.map);
     lost_nodes.retain(|&node| {
         situation.downtime_s(node).is_some_and(|down_s| (1..=down_s).contains(&after_s))
             && !situation.has_replicas(node)
@@ -163,8 +166,12 @@ pub(super) fn mark_lost_nodes(situation: &PlanInput<'_>, _: &mut Vec<String>) ->
 
 /// Whether enough nodes remain for every group without the nodes in `gone`. If not, the next command would shrink a group.
 fn enough_nodes_remain(situation: &PlanInput<'_>, gone: &[NodeId]) -> bool {
-    let others =
-        situation.policy.hosts(situation.map).iter().filter(|it| !gone.contains(it)).count();
+    let others = situation
+        .policy
+        .eligible_nodes(situation.map)
+        .iter()
+        .filter(|it| !gone.contains(it))
+        .count();
     situation.groups().all(|group| group.members.len() <= others)
 }
 
@@ -229,7 +236,10 @@ fn failed_zone<'a>(situation: &PlanInput<'a>, nodes: &[NodeId]) -> Option<&'a St
 }
 
 /// Continues a drain that could not move all replicas at once.
-pub(super) fn drain(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn continue_drain(
+    situation: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<Proposal> {
     let left = evacuation::to_drain(situation.facts, situation.map);
     if !left.is_empty() && !situation.slots_are_settled() {
         waits.push(format!("the drain of {} waits for slots that move", left[0].1));
@@ -295,7 +305,10 @@ fn is_left_by_recovery(situation: &PlanInput<'_>, group: GroupId) -> bool {
 }
 
 /// Gives a replaced node replicas again once it has stayed up long enough.
-pub(super) fn reinstate(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn reinstate_node(
+    situation: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<Proposal> {
     let probation_s = (situation.cooldown_s() / 2).min(HEALTH_OBSERVATION_MAX_S);
     situation.policy.lost.iter().find_map(|&node| {
         let Health::Up(up_s, _) = *situation.health.get(&node)? else { return None };

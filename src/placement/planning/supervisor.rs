@@ -74,7 +74,7 @@ pub struct Request {
     /// Whether to log the command even if it fails the safety check.
     pub is_forced: bool,
     /// The `--memory` of the node that the command adds, if declared.
-    pub memory: Option<u64>,
+    pub new_node_memory: Option<u64>,
 }
 
 /// The supervisor's decision on a [`Request`].
@@ -211,7 +211,7 @@ impl Supervisor {
             // Discard old reports for the new node's ID, because a removed node may have used the same ID.
             self.reports.remove(&node.id);
             self.declared_memory.remove(&node.id);
-            self.declared_memory.extend(request.memory.map(|memory| (node.id, memory)));
+            self.declared_memory.extend(request.new_node_memory.map(|memory| (node.id, memory)));
         }
         let facts = self.stats(now, map, down.clone());
         let AdjustedCommand { command, new_state, check_result } =
@@ -318,14 +318,18 @@ impl Supervisor {
     }
 
     /// Returns the unexpired reports, oldest first, so that the newer one wins if two nodes claim to lead a group.
-    fn fresh(&self, now: Time) -> Vec<&NodeState> {
+    fn fresh_reports(&self, now: Time) -> Vec<&NodeState> {
         let mut fresh: Vec<_> = self.reports.values().filter(|it| it.is_fresh(now)).collect();
         fresh.sort_by_key(|it| it.received_at);
         fresh.into_iter().map(|it| &it.state).collect()
     }
 
     fn usage_by_group(&self, now: Time) -> BTreeMap<GroupId, &GroupUsage> {
-        self.fresh(now).into_iter().flat_map(|it| &it.groups).map(|it| (it.group, it)).collect()
+        self.fresh_reports(now)
+            .into_iter()
+            .flat_map(|it| &it.groups)
+            .map(|it| (it.group, it))
+            .collect()
     }
 
     /// Collects the inputs for automatic steps. A node that only the leader cannot reach is kept, but gets no data.
@@ -335,7 +339,7 @@ impl Supervisor {
     }
 
     fn stats(&self, now: Time, map: &ShardMap, down: BTreeSet<NodeId>) -> Stats {
-        let fresh = self.fresh(now);
+        let fresh = self.fresh_reports(now);
         // The cluster-wide memory settings also apply to a node that has not received them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
         let outdated = self.reports.values().filter(|it| !it.is_fresh(now)).map(|it| &it.state);
@@ -381,7 +385,7 @@ impl Supervisor {
         let usage = self.usage_by_group(now);
         let reached: BTreeSet<_> = usage.values().flat_map(|it| &it.reached).collect();
         let mut silences = BTreeMap::<NodeId, Vec<u64>>::new();
-        for &(node, seconds) in self.fresh(now).into_iter().flat_map(|it| &it.down) {
+        for &(node, seconds) in self.fresh_reports(now).into_iter().flat_map(|it| &it.down) {
             silences.entry(node).or_default().push(seconds);
         }
         let seconds_since = |then: Time| now.since(then).0 / 1_000_000;

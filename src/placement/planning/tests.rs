@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{ClusterVersion, GroupId, NodeId, Slot, Time, WallTime};
 
 use super::*;
-use crate::gathering::tests::node;
+use crate::gathering::tests::node_info;
 use crate::{
     BackupEntry, BackupName, CatalogueChange, Command, GroupInfo, Layout, META, Master, Overrides,
     PolicyChange, Refusal, Schedule, ShardMap, Step, Tasks,
@@ -23,7 +23,7 @@ struct World {
     now_s: u64,
     reports: BTreeMap<NodeId, NodeState>,
     /// The nodes that are down, each with the second in which it failed.
-    down: BTreeMap<NodeId, u64>,
+    down_since: BTreeMap<NodeId, u64>,
     rejected_nodes: Vec<NodeId>,
     /// Returns a slot's bytes and commands per second.
     slot_usage: fn(u16) -> (u64, u64),
@@ -54,13 +54,14 @@ impl World {
 
     /// Creates a cluster with its initial map. Pairs of nodes share a zone, which is the worst case for that map.
     fn initial(nodes: u64, zones: u64) -> Self {
-        let map = ShardMap::initial((1..=nodes).map(node).collect(), nodes.try_into().unwrap());
+        let map =
+            ShardMap::initial((1..=nodes).map(node_info).collect(), nodes.try_into().unwrap());
         let mut world = Self {
             master: Master::new(map.unwrap()),
             supervisor: Supervisor::default(),
             now_s: 0,
             reports: BTreeMap::new(),
-            down: BTreeMap::new(),
+            down_since: BTreeMap::new(),
             rejected_nodes: Vec::new(),
             slot_usage: |_| (SLOT_BYTES, 0),
             fill_percent: 100,
@@ -102,12 +103,12 @@ impl World {
     }
 
     fn join(&mut self, id: u64, zone: &str) {
-        self.apply(&Command::AddNodeIn(node(id), zone.to_owned())).unwrap();
+        self.apply(&Command::AddNodeIn(node_info(id), zone.to_owned())).unwrap();
         self.start(id, zone);
     }
 
     fn kill(&mut self, ids: impl IntoIterator<Item = u64>) {
-        self.down.extend(ids.into_iter().map(|id| (NodeId(id), self.now_s)));
+        self.down_since.extend(ids.into_iter().map(|id| (NodeId(id), self.now_s)));
     }
 
     fn set_policy(&mut self, settings: Overrides) -> Result<u64, Refusal> {
@@ -119,7 +120,7 @@ impl World {
     }
 
     fn live_members(&self, group: &GroupInfo) -> Vec<NodeId> {
-        group.members.iter().copied().filter(|it| !self.down.contains_key(it)).collect()
+        group.members.iter().copied().filter(|it| !self.down_since.contains_key(it)).collect()
     }
 
     /// Returns each group's usage report, with the leader that would send it.
@@ -153,9 +154,13 @@ impl World {
             let (now, usages) = (self.now(), self.group_usages());
             let Some(&(leader, _)) = usages.iter().find(|it| it.1.group == META) else { continue };
             let down: Vec<_> =
-                self.down.iter().map(|(&node, at)| (node, self.now_s - at)).collect();
-            let up: Vec<_> =
-                self.reports.keys().copied().filter(|it| !self.down.contains_key(it)).collect();
+                self.down_since.iter().map(|(&node, at)| (node, self.now_s - at)).collect();
+            let up: Vec<_> = self
+                .reports
+                .keys()
+                .copied()
+                .filter(|it| !self.down_since.contains_key(it))
+                .collect();
             let (map, sizes) = (self.master.latest(), self.group_sizes());
             for &node in &up {
                 let groups =
@@ -187,7 +192,7 @@ impl World {
     }
 
     fn apply_and_check(&mut self, command: &Command) {
-        let (before, held) = (self.master.latest().clone(), self.usage());
+        let (before, held) = (self.master.latest().clone(), self.bytes_by_node());
         self.apply(command).unwrap();
         self.assert_none_is_overfilled(&held, command);
         if let Command::Take(Step { reason, .. }) = command.base() {
@@ -200,7 +205,7 @@ impl World {
 
     /// Asserts that `command` overfills no node, with a margin because the supervisor knows sizes only per slot range.
     fn assert_none_is_overfilled(&self, before: &BTreeMap<NodeId, u64>, command: &Command) {
-        for (node, bytes) in self.usage() {
+        for (node, bytes) in self.bytes_by_node() {
             let memory = self.reports[&node].memory;
             let is_well =
                 bytes <= before.get(&node).copied().unwrap_or(0) || bytes <= memory / 100 * 92;
@@ -254,7 +259,7 @@ impl World {
     }
 
     /// The true bytes of each node that holds slots.
-    fn usage(&self) -> BTreeMap<NodeId, u64> {
+    fn bytes_by_node(&self) -> BTreeMap<NodeId, u64> {
         let mut held = BTreeMap::new();
         for (group, bytes) in self.group_sizes() {
             for &node in &self.master.latest().group(group).unwrap().members {
@@ -264,14 +269,14 @@ impl World {
         held
     }
 
-    fn bytes(&self, node: NodeId) -> u64 {
-        self.usage().get(&node).copied().unwrap_or(0)
+    fn node_bytes(&self, node: NodeId) -> u64 {
+        self.bytes_by_node().get(&node).copied().unwrap_or(0)
     }
 
     fn assert_even_and_spread(&self) {
         let mut zones = BTreeMap::<&str, Vec<u64>>::new();
-        for (node, state) in self.reports.iter().filter(|it| !self.down.contains_key(it.0)) {
-            zones.entry(&state.zone).or_default().push(self.bytes(*node));
+        for (node, state) in self.reports.iter().filter(|it| !self.down_since.contains_key(it.0)) {
+            zones.entry(&state.zone).or_default().push(self.node_bytes(*node));
         }
         for (zone, bytes) in &zones {
             let (least, most) = (bytes.iter().min().unwrap(), bytes.iter().max().unwrap());
@@ -295,19 +300,19 @@ fn steady_load_and_transient_faults_cause_no_copying() {
         world.kill((1..=nodes).filter(|id| (id - 1) / 2 % 3 == 1));
         assert_eq!(world.run(if nodes < 100 { 7_200 } else { 400 }), [""; 0]);
         assert!(world.waits().starts_with("zone z1 is down"), "{}", world.waits());
-        world.down.clear();
+        world.down_since.clear();
         world.run(10);
         world.kill([1, 4]);
         assert_eq!(world.run(400), [""; 0], "two nodes together");
 
         for _ in 0..3 {
-            world.down.clear();
+            world.down_since.clear();
             assert_eq!(world.run(4), [""; 0]);
             world.kill([5]);
             assert_eq!(world.run(200), [""; 0], "a flapping node");
         }
         for id in (1..=nodes).take(6) {
-            world.down.clear();
+            world.down_since.clear();
             world.report(id).program = "next".to_owned();
             world.kill([id % nodes + 1].into_iter().filter(|_| id < nodes));
             assert_eq!(world.run(if id == 2 { 400 } else { 20 }), [""; 0], "an upgrade");
@@ -321,7 +326,7 @@ fn the_last_node_to_return_from_a_partition_is_not_replaced() {
         let mut world = World::new_converged(6, 3);
         world.kill([3, 4]);
         world.run(1_000);
-        world.down.remove(&NodeId(4));
+        world.down_since.remove(&NodeId(4));
         if has_new_leader {
             world.supervisor = Supervisor::default();
         }
@@ -341,9 +346,9 @@ fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
         assert!(world.map().all_groups().all(|it| !it.members.contains(&NodeId(1))));
         world.assert_even_and_spread();
 
-        world.down.clear();
+        world.down_since.clear();
         world.run(100);
-        assert_eq!(world.bytes(NodeId(1)), 0, "no step is undone at once");
+        assert_eq!(world.node_bytes(NodeId(1)), 0, "no step is undone at once");
         assert_eq!(world.run(600)[0], "n1 has returned: give it its share");
         world.converge();
         world.assert_even_and_spread();
@@ -369,10 +374,13 @@ fn nodes_that_join_get_their_share_of_bytes_however_skewed() {
 fn a_joining_node_gets_a_fair_share_and_nothing_else_moves() {
     let mut world = World::new_converged(6, 3);
     for id in 7..=12 {
-        let before: Vec<_> = (1..id).map(|it| world.bytes(NodeId(it))).collect();
+        let before: Vec<_> = (1..id).map(|it| world.node_bytes(NodeId(it))).collect();
         world.join(id, &format!("z{}", id % 3));
-        assert!((1..).zip(&before).all(|(it, &bytes)| world.bytes(NodeId(it)) <= bytes), "n{id}");
-        assert!(Some(&world.bytes(NodeId(id))) < before.iter().max(), "n{id}");
+        assert!(
+            (1..).zip(&before).all(|(it, &bytes)| world.node_bytes(NodeId(it)) <= bytes),
+            "n{id}"
+        );
+        assert!(Some(&world.node_bytes(NodeId(id))) < before.iter().max(), "n{id}");
         world.run(700);
         world.converge();
     }
@@ -389,7 +397,7 @@ fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
     world.kill([5]);
     world.run(400);
     assert!(world.map().all_groups().all(|it| world.live_members(it).len() == 3));
-    world.down.clear();
+    world.down_since.clear();
     world.run(700);
     world.assert_even_and_spread();
 

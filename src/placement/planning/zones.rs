@@ -7,7 +7,10 @@ use super::formatting::join;
 use crate::{Action, GroupInfo};
 
 /// Moves replicas to zones that have fewer replicas of the same group.
-pub(super) fn spread(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn spread_across_zones(
+    situation: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<Proposal> {
     let (policy, takers) = (situation.policy, situation.candidates());
     let unknown: Vec<_> = takers.iter().filter(|node| !policy.zones.contains_key(node)).collect();
     if !unknown.is_empty() {

@@ -38,7 +38,7 @@ impl Raft {
         target: &Configuration,
         output: &mut Output,
     ) -> Result<(Term, Index), ReconfigureError> {
-        self.check_target(target)?;
+        self.check_target_config(target)?;
         Ok(self.enter_joint(now, wall, target, output))
     }
 
@@ -90,7 +90,10 @@ impl Raft {
         leader.peer(node).is_some_and(|peer| peer.quorum_excluded)
     }
 
-    pub(crate) fn check_target(&self, target: &Configuration) -> Result<(), ReconfigureError> {
+    pub(crate) fn check_target_config(
+        &self,
+        target: &Configuration,
+    ) -> Result<(), ReconfigureError> {
         self.check_may_reconfigure(|current| {
             current.is_staged()
                 && target.voters != current.voters

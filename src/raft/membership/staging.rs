@@ -46,7 +46,7 @@ impl Raft {
         target: &Configuration,
         output: &mut Output,
     ) -> Result<(Term, Index), ReconfigureError> {
-        self.check_target(target)?;
+        self.check_target_config(target)?;
         let current = self.configuration();
         if current.is_staged() && target.voters != current.voters {
             return Err(ReconfigureError::UnderWay);

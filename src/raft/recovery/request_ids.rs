@@ -57,7 +57,9 @@ impl Raft {
         else {
             return self.send(leader, body, output);
         };
-        if self.hard_state == unrecorded.initial && !self.config.has_bug(Bug::LifeNotRecorded) {
+        if self.hard_state == unrecorded.initial_hard_state
+            && !self.config.has_bug(Bug::LifeNotRecorded)
+        {
             self.hard_state.vote = Some(next_restart_marker(self.hard_state.vote));
             output.hard_state = Some(self.hard_state);
         }
@@ -79,7 +81,7 @@ impl Raft {
 
     /// Sends the delayed requests if an entry of a new `term` is durable: a restart can then not reuse their IDs.
     pub(crate) fn handle_durable_term(&mut self, term: Term, output: &mut Output) {
-        self.release_requests_if(|unrecorded| term > unrecorded.initial.term, output);
+        self.release_requests_if(|unrecorded| term > unrecorded.initial_hard_state.term, output);
     }
 
     fn release_requests_if(

@@ -19,7 +19,7 @@ pub(crate) struct RequestIdSource {
 /// Holds back requests while a restart could still reuse their IDs, because the disk is unchanged.
 #[derive(Debug)]
 pub(crate) struct RequestGate {
-    pub(crate) initial: HardState,
+    pub(crate) initial_hard_state: HardState,
     /// The ID of the self-addressed message which signals that a new hard state is durable.
     pub(crate) sync_id: u64,
     /// Requests that wait for the disk, oldest first.
@@ -28,17 +28,20 @@ pub(crate) struct RequestGate {
 
 impl RequestIdSource {
     /// Creates the ID source from a starting replica's seed, start time and persistent state.
-    pub(crate) fn new(now: Time, seed: u64, initial: HardState, log: &Log) -> Self {
+    pub(crate) fn new(now: Time, seed: u64, initial_hard_state: HardState, log: &Log) -> Self {
         let state_hash = hash_words([
             seed,
             now.0,
-            initial.term.0,
-            initial.vote.map_or(0, |vote| vote.0),
+            initial_hard_state.term.0,
+            initial_hard_state.vote.map_or(0, |vote| vote.0),
             log.last_term().0,
             log.last_index().0,
         ]);
-        let request_gate =
-            Some(RequestGate { initial, sync_id: state_hash, held_requests: Vec::new() });
+        let request_gate = Some(RequestGate {
+            initial_hard_state,
+            sync_id: state_hash,
+            held_requests: Vec::new(),
+        });
         Self { state_hash, ids_chosen: false, request_gate }
     }
 

@@ -22,10 +22,13 @@ type MachineFuture<T> = Pin<Box<dyn Future<Output = Result<T, BoxError>>>>;
 impl<D: DiskStateMachine> SharedMachine<OnDisk<D>> {
     pub(crate) fn from_disk_machine(opened: Result<D, BoxError>) -> Result<Self, Reason> {
         let machine = opened.map_err(fatal_error)?;
-        let applied = Cell::new(machine.applied().map_err(fatal_error)?);
+        let applied_count = Cell::new(machine.applied().map_err(fatal_error)?);
         let state = Rc::new(RefCell::new(OnDisk(machine)));
-        let owner =
-            Rc::new(DiskAdapter { state: state.clone(), applied, is_dirty: Cell::new(false) });
+        let owner = Rc::new(DiskAdapter {
+            state: state.clone(),
+            applied_count,
+            is_dirty: Cell::new(false),
+        });
         Ok(Self { state, machine: Rc::new(owner) })
     }
 }
@@ -33,7 +36,7 @@ impl<D: DiskStateMachine> SharedMachine<OnDisk<D>> {
 struct DiskAdapter<D> {
     state: Rc<RefCell<OnDisk<D>>>,
     /// The number of commands applied to the state.
-    applied: Cell<u64>,
+    applied_count: Cell<u64>,
     /// Whether the state has changed since its last commit.
     is_dirty: Cell<bool>,
 }
@@ -42,7 +45,7 @@ struct DiskAdapter<D> {
 struct SyncOnlySource(MachineFuture<()>);
 
 /// A snapshot, with its reader or writer.
-struct Snapshot<D, T> {
+struct OpenSnapshot<D, T> {
     adapter: Rc<DiskAdapter<D>>,
     id: SnapshotId,
     /// The pending future that opens `stream`.
@@ -52,7 +55,7 @@ struct Snapshot<D, T> {
 
 impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
     fn stored(&self) -> Option<u64> {
-        Some(self.applied.get())
+        Some(self.applied_count.get())
     }
 
     fn apply(
@@ -61,13 +64,13 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
         position: Position,
         done: Option<OutputSender>,
     ) -> Result<(), Reason> {
-        if position.index <= self.applied.get() {
+        if position.index <= self.applied_count.get() {
             if let Some(done) = done {
                 done.send(Err(Error::Unknown(Reason::SnapshotInstalled)));
             }
             return Ok(());
         }
-        let previous = self.applied.replace(position.index);
+        let previous = self.applied_count.replace(position.index);
         assert_eq!(position.index, previous + 1, "a command is left out");
         self.is_dirty.set(true);
         let mut output =
@@ -85,7 +88,7 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
     }
 
     fn members_changed(&self, change: &MemberChange, commands: u64) -> Result<(), Reason> {
-        if commands < self.applied.get() {
+        if commands < self.applied_count.get() {
             return Ok(());
         }
         self.is_dirty.set(true);
@@ -96,7 +99,7 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
         if !self.is_dirty.take() {
             return Ok(());
         }
-        self.state.borrow_mut().0.commit(self.applied.get()).map_err(fatal_error)
+        self.state.borrow_mut().0.commit(self.applied_count.get()).map_err(fatal_error)
     }
 
     fn checkpoint(&self) -> Box<dyn RecordSource> {
@@ -105,12 +108,22 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
 
     fn snapshot(&self, id: SnapshotId) -> Box<dyn RecordSource> {
         let opening: MachineFuture<_> = Box::pin(self.state.borrow_mut().0.take_snapshot(id));
-        Box::new(Snapshot { adapter: self.clone(), id, pending_open: Some(opening), stream: None })
+        Box::new(OpenSnapshot {
+            adapter: self.clone(),
+            id,
+            pending_open: Some(opening),
+            stream: None,
+        })
     }
 
     fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink> {
         let opening: MachineFuture<_> = Box::pin(self.state.borrow_mut().0.receive_snapshot(id));
-        Box::new(Snapshot { adapter: self.clone(), id, pending_open: Some(opening), stream: None })
+        Box::new(OpenSnapshot {
+            adapter: self.clone(),
+            id,
+            pending_open: Some(opening),
+            stream: None,
+        })
     }
 }
 
@@ -126,7 +139,7 @@ impl RecordSource for SyncOnlySource {
     }
 }
 
-impl<D: DiskStateMachine, T> Snapshot<D, T> {
+impl<D: DiskStateMachine, T> OpenSnapshot<D, T> {
     async fn open(&mut self) -> Result<&mut T, Reason> {
         if let Some(opening) = self.pending_open.take() {
             self.stream = Some(opening.await.map_err(transient_error("begin"))?);
@@ -146,7 +159,7 @@ impl<D: DiskStateMachine, T> Snapshot<D, T> {
     }
 }
 
-impl<D: DiskStateMachine> RecordSource for Snapshot<D, D::Reader> {
+impl<D: DiskStateMachine> RecordSource for OpenSnapshot<D, D::Reader> {
     fn read(&mut self) -> MaybeAsync<'_, Option<Vec<u8>>> {
         MaybeAsync::Pending(Box::pin(async {
             self.open().await?.read().await.map_err(transient_error("read"))
@@ -158,7 +171,7 @@ impl<D: DiskStateMachine> RecordSource for Snapshot<D, D::Reader> {
     }
 }
 
-impl<D: DiskStateMachine> RecordSink for Snapshot<D, D::Writer> {
+impl<D: DiskStateMachine> RecordSink for OpenSnapshot<D, D::Writer> {
     fn write<'a>(&'a mut self, record: &'a [u8]) -> MaybeAsync<'a, ()> {
         MaybeAsync::Pending(Box::pin(async {
             self.open().await?.write(record).await.map_err(transient_error("write"))
@@ -172,7 +185,7 @@ impl<D: DiskStateMachine> RecordSink for Snapshot<D, D::Writer> {
             let loading: MachineFuture<_> =
                 Box::pin(state.borrow_mut().0.load_snapshot(self.id, writer, commands));
             state.replace(OnDisk(loading.await.map_err(fatal_error)?));
-            self.adapter.applied.set(commands);
+            self.adapter.applied_count.set(commands);
             Ok(())
         }))
     }

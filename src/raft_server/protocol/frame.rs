@@ -118,7 +118,7 @@ pub(crate) enum GroupMsg<'a> {
     },
     /// Reports that the sender has fetched `chunks` chunks of a snapshot, and will need the log after it.
     FetchProgress {
-        transfer: u64,
+        transfer_id: u64,
         chunks: u64,
     },
     /// Answers a repeated fetch whose chunk is still being read or in flight.
@@ -128,21 +128,21 @@ pub(crate) enum GroupMsg<'a> {
     /// The leader rejects a membership change that the recipient proposed.
     Denied {
         proposal: ProposalId,
-        denial: Denial,
+        denial: ChangeDenial,
     },
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Denial {
+pub(crate) enum ChangeDenial {
     Veto(String),
     MembersDiffer(Members),
 }
 
-impl From<Denial> for Reason {
-    fn from(denial: Denial) -> Self {
+impl From<ChangeDenial> for Reason {
+    fn from(denial: ChangeDenial) -> Self {
         match denial {
-            Denial::Veto(text) => Self::Vetoed(text),
-            Denial::MembersDiffer(members) => Self::MembersDiffer(members),
+            ChangeDenial::Veto(text) => Self::Vetoed(text),
+            ChangeDenial::MembersDiffer(members) => Self::MembersDiffer(members),
         }
     }
 }
@@ -312,17 +312,17 @@ impl<'a> GroupMsg<'a> {
                 out.put_u64(merged_index.0);
             }
             Self::FetchChunk { transfer_id: transfer, sequence }
-            | Self::FetchProgress { transfer, chunks: sequence } => {
+            | Self::FetchProgress { transfer_id: transfer, chunks: sequence } => {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
             }
             Self::Denied { proposal, denial } => {
                 out.put_u64(proposal.origin);
                 out.put_u64(proposal.attempt);
-                out.push(matches!(denial, Denial::Veto(_)).into());
+                out.push(matches!(denial, ChangeDenial::Veto(_)).into());
                 match denial {
-                    Denial::Veto(text) => out.put_bytes(text.as_bytes()),
-                    Denial::MembersDiffer(members) => out.put_members(members),
+                    ChangeDenial::Veto(text) => out.put_bytes(text.as_bytes()),
+                    ChangeDenial::MembersDiffer(members) => out.put_members(members),
                 }
             }
             Self::ChunkPending { transfer_id: transfer } => out.put_u64(*transfer),
@@ -354,13 +354,13 @@ impl<'a> GroupMsg<'a> {
             KIND_CHANGE_DENIED => Self::Denied {
                 proposal: ProposalId { origin: body.u64()?, attempt: body.u64()? },
                 denial: if body.read_bool()? {
-                    Denial::Veto(String::from_utf8_lossy(body.read_bytes()?).into())
+                    ChangeDenial::Veto(String::from_utf8_lossy(body.read_bytes()?).into())
                 } else {
-                    Denial::MembersDiffer(body.read_members()?)
+                    ChangeDenial::MembersDiffer(body.read_members()?)
                 },
             },
             KIND_FETCH_PROGRESS => {
-                Self::FetchProgress { transfer: body.u64()?, chunks: body.u64()? }
+                Self::FetchProgress { transfer_id: body.u64()?, chunks: body.u64()? }
             }
             KIND_CHUNK_PENDING => Self::ChunkPending { transfer_id: body.u64()? },
             _ => Self::Chunk { transfer_id: body.u64()?, sequence: body.u64()?, bytes: body.0 },

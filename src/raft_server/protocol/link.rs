@@ -37,7 +37,7 @@ pub(super) enum QueueId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DedupKey {
     Entries { log: GroupId, term: Term, prev_index: Index },
-    Chunk { transfer: u64, sequence: u64 },
+    Chunk { transfer_id: u64, sequence: u64 },
 }
 
 /// An encoded message that waits for the send window.

@@ -178,9 +178,9 @@ fn put_ping(pulse: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
 /// probes the outcome of earlier appends.
 fn queue_for(group: GroupId, note: &HostMsg<'_>) -> Option<(QueueId, Option<DedupKey>)> {
     match *note {
-        HostMsg::Group {
-            body: GroupMsg::Chunk { transfer_id: transfer, sequence, .. }, ..
-        } => Some((QueueId::Snapshot(group), Some(DedupKey::Chunk { transfer, sequence }))),
+        HostMsg::Group { body: GroupMsg::Chunk { transfer_id, sequence, .. }, .. } => {
+            Some((QueueId::Snapshot(group), Some(DedupKey::Chunk { transfer_id, sequence })))
+        }
         HostMsg::Group { body: GroupMsg::Raft { lane, ref message }, .. } => {
             let (log, term) = (group.with_lane(lane), message.term);
             match &message.body {

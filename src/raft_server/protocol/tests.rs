@@ -9,7 +9,7 @@ use sunstar_raft::{Message, MessageBody};
 
 use super::codec::{Malformed, PutFields};
 use super::frame::{
-    Denial, Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, PingInfo, Sender,
+    ChangeDenial, Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, PingInfo, Sender,
 };
 use super::image::{BodyKind, RecordPacker, RecordUnpacker, SnapshotHeader};
 use super::payload::{Payload, PayloadBuf, ProposalId};
@@ -74,7 +74,7 @@ fn sample_changes() -> [Change; 6] {
     ]
 }
 
-fn frame() -> Vec<u8> {
+fn sample_frame() -> Vec<u8> {
     let mut bytes = Vec::new();
     Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
     for note in sample_messages() {
@@ -151,9 +151,12 @@ fn later_encodings_are_stable() {
     let members = sample_roster().members;
     let words = [
         GroupMsg::ChunkPending { transfer_id: 7 },
-        GroupMsg::Denied { proposal: PROPOSAL_ID, denial: Denial::Veto("no".to_owned()) },
-        GroupMsg::Denied { proposal: PROPOSAL_ID, denial: Denial::MembersDiffer(members.clone()) },
-        GroupMsg::FetchProgress { transfer: 7, chunks: 8 },
+        GroupMsg::Denied { proposal: PROPOSAL_ID, denial: ChangeDenial::Veto("no".to_owned()) },
+        GroupMsg::Denied {
+            proposal: PROPOSAL_ID,
+            denial: ChangeDenial::MembersDiffer(members.clone()),
+        },
+        GroupMsg::FetchProgress { transfer_id: 7, chunks: 8 },
     ];
     let plain = [
         HostMsg::Ping(Some(PingInfo { mark: 7, date: WallTime(8), health })),
@@ -194,7 +197,10 @@ fn later_encodings_are_stable() {
 #[test]
 fn encodings_round_trip() {
     let notes = sample_messages().into_iter().map(|note| (GROUP, note)).collect();
-    assert_eq!(Frame::decode(&frame()), Ok(Frame { sender: SENDER, to: Some(NodeId(2)), notes }));
+    assert_eq!(
+        Frame::decode(&sample_frame()),
+        Ok(Frame { sender: SENDER, to: Some(NodeId(2)), notes })
+    );
     assert_eq!(SnapshotHeader::decode(&sample_header().encode()).unwrap(), sample_header());
     let mut changes = sample_changes().into_iter();
     for payload in sample_payloads() {
@@ -221,7 +227,7 @@ fn records_of_any_length_are_cut_into_chunks_and_joined_again() {
 
 #[test]
 fn truncated_input_gives_an_error_or_whole_messages() {
-    let (frame, header, notes) = (frame(), sample_header().encode(), sample_messages());
+    let (frame, header, notes) = (sample_frame(), sample_header().encode(), sample_messages());
     let mut counts = Vec::new();
     for cut in (0..frame.len()).filter_map(|end| Frame::decode(&frame[..end]).ok()) {
         assert!(cut.notes.iter().zip(&notes).all(|(read, written)| read.1 == *written));
@@ -240,7 +246,9 @@ fn truncated_input_gives_an_error_or_whole_messages() {
 fn corrupt_bytes_cause_no_panic() {
     let chunk = pack_records(&[b"xy".to_vec(), Vec::new()]).remove(0);
     let mut refused = 0;
-    for sound in sample_payloads().into_iter().chain([frame(), sample_header().encode(), chunk]) {
+    for sound in
+        sample_payloads().into_iter().chain([sample_frame(), sample_header().encode(), chunk])
+    {
         for (at, byte) in
             (0..sound.len()).flat_map(|at| [0, 1, 9, 0x80, 0xFF].map(|byte| (at, byte)))
         {
@@ -260,7 +268,7 @@ fn corrupt_bytes_cause_no_panic() {
 
 #[test]
 fn unknown_versions_fail_and_unknown_message_kinds_are_skipped() {
-    let (mut frame, mut header) = (frame(), sample_header().encode());
+    let (mut frame, mut header) = (sample_frame(), sample_header().encode());
     frame.push(200);
     frame.put_u32(GROUP.0);
     frame.put_bytes(b"later");

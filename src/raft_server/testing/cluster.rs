@@ -46,8 +46,10 @@ pub struct ClusterConfig {
 impl ClusterConfig {
     /// The defaults for a group of this many voters.
     pub fn new(seed: u64, voters: u64) -> Self {
-        let host =
-            HostConfig { log_bytes: 1 << 10, ..HostConfig::new(NodeId(1), address(NodeId(1))) };
+        let host = HostConfig {
+            log_bytes: 1 << 10,
+            ..HostConfig::new(NodeId(1), host_address(NodeId(1)))
+        };
         Self { seed, voters, lanes: 1, group: GroupId(0), host }
     }
 }
@@ -99,7 +101,7 @@ pub(super) struct Process<M> {
     pub ending: Option<Result<(), Error>>,
 }
 
-fn address(node: NodeId) -> Address {
+fn host_address(node: NodeId) -> Address {
     format!("host-{}", node.0).into()
 }
 
@@ -151,7 +153,7 @@ impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
 impl<M: Replicated> Cluster<M> {
     fn bootstrap(simulation: Simulation, config: ClusterConfig, open: OpenMachine<M>) -> Self {
         let founders = (1..=config.voters).map(NodeId);
-        let members = Members::new(founders.clone().map(|node| (node, address(node))));
+        let members = Members::new(founders.clone().map(|node| (node, host_address(node))));
         let group = GroupConfig::with_lanes(config.group, members, config.lanes);
         group.check().unwrap_or_else(|error| simulation.fail(error));
         let shared = Rc::new(ClusterState {
@@ -221,12 +223,12 @@ impl<M: Replicated> Cluster<M> {
 
     /// A host's address.
     pub fn address(&self, node: NodeId) -> Address {
-        address(node)
+        host_address(node)
     }
 
     /// Returns a membership with these hosts as voters, for [`Server::change_members`].
     pub fn members(&self, voters: impl IntoIterator<Item = NodeId>) -> Members {
-        Members::new(voters.into_iter().map(|node| (node, address(node))))
+        Members::new(voters.into_iter().map(|node| (node, host_address(node))))
     }
 
     /// Waits until a host's server runs, and returns it. After a crash it only returns errors, so ask again.
@@ -292,7 +294,8 @@ impl<M: Replicated> Cluster<M> {
     /// Restarts a host from its disk, crashing it first if it is running.
     pub fn restart(&self, node: NodeId) {
         self.crash(node);
-        let config = HostConfig { node, address: address(node), ..self.shared.config.host.clone() };
+        let config =
+            HostConfig { node, address: host_address(node), ..self.shared.config.host.clone() };
         let (clock, mut seat) = (VirtualClock::new(&self.simulation), self.sim_host(node));
         let detector = TimeoutDetector::new(config.election_timeout);
         let transport = self.network().bind(&config.address);
@@ -336,7 +339,7 @@ impl<M: Replicated> Cluster<M> {
 
     /// Drops the frames from one host to another. The reverse direction is unaffected.
     pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.network().cut(address(from), address(to));
+        self.network().cut(host_address(from), host_address(to));
     }
 
     /// Cuts these hosts off from all others, both ways.

@@ -7,8 +7,8 @@ use futures_lite::future;
 
 use super::store::Store;
 use super::{
-    MILLISECOND, N1, N2, N3, SECOND, clusters, drop_messages, fill_log, lane_count, rejection,
-    run_on_clusters, status,
+    MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, rejection,
+    run_on_clusters, seeded_clusters, status,
 };
 use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Conditions};
@@ -134,7 +134,7 @@ fn a_followers_commands_outlive_the_leader_and_run_once() {
 #[test]
 fn a_minority_answers_nothing_and_says_which_commands_may_still_run() {
     for lease in [None, Some(Lease { drift_percent: 5 })] {
-        for cluster in clusters(3, |host| host.lease = lease) {
+        for cluster in seeded_clusters(3, |host| host.lease = lease) {
             cluster.block_on(async {
                 cluster.settle().await;
                 let node = status(&cluster, N1).await.leader().unwrap();
@@ -153,7 +153,7 @@ fn a_minority_answers_nothing_and_says_which_commands_may_still_run() {
 
 #[test]
 fn a_leader_with_a_lease_reads_without_a_message_and_not_after_a_pause() {
-    for cluster in clusters(3, |host| host.lease = Some(Lease { drift_percent: 5 })) {
+    for cluster in seeded_clusters(3, |host| host.lease = Some(Lease { drift_percent: 5 })) {
         cluster.block_on(async {
             cluster.settle().await;
             cluster.sleep(15 * SECOND).await;
@@ -177,7 +177,7 @@ fn a_leader_with_a_lease_reads_without_a_message_and_not_after_a_pause() {
 
 #[test]
 fn a_command_may_be_empty_or_as_large_as_the_limit() {
-    for cluster in clusters(3, |host| host.log_bytes = 1 << 30).take(2) {
+    for cluster in seeded_clusters(3, |host| host.log_bytes = 1 << 30).take(2) {
         cluster.block_on(async {
             let server = cluster.server(N2).await;
             assert_eq!(server.submit([]).await.unwrap(), 0);
@@ -193,7 +193,7 @@ fn a_command_may_be_empty_or_as_large_as_the_limit() {
 
 #[test]
 fn calls_past_the_limit_of_pending_bytes_are_rejected_and_the_rest_go_on() {
-    for cluster in clusters(3, |host| host.pending_bytes_max = 10_000) {
+    for cluster in seeded_clusters(3, |host| host.pending_bytes_max = 10_000) {
         cluster.block_on(async {
             let server = cluster.server(N2).await;
             let calls: Vec<_> = (0..20).map(|_| server.submit(vec![1; 1001])).collect();
@@ -212,7 +212,7 @@ fn calls_past_the_limit_of_pending_bytes_are_rejected_and_the_rest_go_on() {
 
 #[test]
 fn a_call_without_a_timeout_waits_for_the_majority() {
-    for cluster in clusters(3, |host| host.request_timeout = Duration::MAX) {
+    for cluster in seeded_clusters(3, |host| host.request_timeout = Duration::MAX) {
         cluster.block_on(async {
             cluster.settle().await;
             cluster.partition(&[N2]);

@@ -6,8 +6,8 @@ use sunstar_raft::MessageBody;
 
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_and_settle, fill_log,
-    lane_count, on_unchecked_clusters, reach_phase, rejection, run_on_clusters, status,
+    GROUP, N1, N2, N3, SECOND, drop_messages, extra_host, fill_and_settle, fill_log, lane_count,
+    on_unchecked_clusters, reach_phase, rejection, run_on_clusters, seeded_clusters, status,
 };
 use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Disk};
@@ -130,7 +130,7 @@ fn a_sole_founder_rejoins_its_idle_group_after_a_deletion() {
 
 #[test]
 fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
-    for cluster in clusters(1, |_| {}) {
+    for cluster in seeded_clusters(1, |_| {}) {
         cluster.block_on(async {
             grow_to_three(&cluster).await;
             cluster.wipe(N1);
@@ -151,7 +151,7 @@ fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
 
 #[test]
 fn founders_with_different_configs_report_an_error() {
-    for cluster in clusters(2, |_| {}) {
+    for cluster in seeded_clusters(2, |_| {}) {
         cluster.restart_with(N2, bootstrap(&cluster, &[N1, N2, N3]));
         cluster.block_on(async {
             let stopped = future::or(cluster.stopped(N1), cluster.stopped(N2)).await;

@@ -7,9 +7,9 @@ use sunstar_base::NodeId;
 
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_and_settle,
-    fill_log, is_ping_or_pong, on_unchecked_clusters, reach_phase, rejection, run_on_clusters,
-    status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, extra_host, fill_and_settle, fill_log,
+    is_ping_or_pong, on_unchecked_clusters, reach_phase, rejection, run_on_clusters,
+    seeded_clusters, status,
 };
 use crate::testing::{Cluster, Disk, Task};
 use crate::{ConfigError, Error, GroupConfig, HostConfig, Phase, Reason};
@@ -174,7 +174,7 @@ fn a_removed_member_learns_it_falls_silent_and_can_come_back() {
 
 #[test]
 fn a_restart_from_old_snapshots_neither_removes_a_member_nor_revives_one() {
-    for cluster in clusters(3, |host| host.log_bytes = 1 << 20) {
+    for cluster in seeded_clusters(3, |host| host.log_bytes = 1 << 20) {
         cluster.block_on(async {
             let [fourth, fifth] = [cluster.add_host(), cluster.add_host()];
             let server = cluster.server(N2).await;

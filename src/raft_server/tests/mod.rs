@@ -47,7 +47,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a test on new clusters of `voters`, with one lane and with three, for a few seeds. Checks each at the end.
 fn run_on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
-    clusters(voters, |_| {}).for_each(move |cluster| {
+    seeded_clusters(voters, |_| {}).for_each(move |cluster| {
         cluster.block_on(test(&cluster));
         cluster.check();
     });
@@ -55,7 +55,7 @@ fn run_on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
 
 /// Like `run_on_clusters`, but without the final check of each cluster.
 fn on_unchecked_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
-    clusters(voters, |_| {}).for_each(move |cluster| cluster.block_on(test(&cluster)));
+    seeded_clusters(voters, |_| {}).for_each(move |cluster| cluster.block_on(test(&cluster)));
 }
 
 /// Runs a test on one cluster of `voters`, with one lane and a fixed seed.
@@ -64,7 +64,10 @@ fn on_one_cluster(voters: u64, test: impl AsyncFnOnce(&Cluster<Store>)) {
     cluster.block_on(test(&cluster));
 }
 
-fn clusters(voters: u64, adjust: impl Fn(&mut HostConfig)) -> impl Iterator<Item = Cluster<Store>> {
+fn seeded_clusters(
+    voters: u64,
+    adjust: impl Fn(&mut HostConfig),
+) -> impl Iterator<Item = Cluster<Store>> {
     seed_range(0..4).map(move |seed| {
         let mut config = seeded_config(seed, voters);
         adjust(&mut config.host);

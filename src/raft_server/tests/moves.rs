@@ -3,8 +3,8 @@
 use super::disk_store::{DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, extra_host, fill_and_settle, fill_log,
-    lane_count, on_one_cluster, on_unchecked_clusters, rejection, seeded_config, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, extra_host, fill_and_settle, fill_log, lane_count,
+    on_one_cluster, on_unchecked_clusters, rejection, seeded_clusters, seeded_config, status,
 };
 use crate::sessions::Sessions;
 use crate::testing::{Cluster, Disk};
@@ -22,7 +22,7 @@ async fn export<M: Replicated>(cluster: &Cluster<M>, node: NodeId, mode: ExportM
 
 #[test]
 fn a_deleted_moved_group_is_recreated_only_after_forget() {
-    for cluster in clusters(3, |host| host.log_bytes = 1 << 20) {
+    for cluster in seeded_clusters(3, |host| host.log_bytes = 1 << 20) {
         cluster.block_on(async {
             let (old, new) = (cluster.nodes(), cluster.add_host());
             fill_log(&cluster, N1).await;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 
 use super::store::Store;
-use super::{GROUP, SECOND, clusters};
+use super::{GROUP, SECOND, seeded_clusters};
 use crate::parts::{Clock, Parts, TimeoutDetector};
 use crate::testing::{Cluster, Disk, VirtualClock};
 use crate::{BoxError, GroupConfig, GroupId, Host, HostConfig, Members, Position, StateMachine};
@@ -72,7 +72,7 @@ fn slow_host(cluster: &Cluster<Store>) -> (Host, Rc<Cell<Micros>>) {
 #[test]
 fn a_slow_entry_takes_many_turns_and_is_seen_only_whole() {
     const COMMANDS: usize = 40;
-    for cluster in clusters(1, |_| {}) {
+    for cluster in seeded_clusters(1, |_| {}) {
         let (host, spent) = slow_host(&cluster);
         cluster.block_on(async {
             let group = GroupConfig::new(GROUP, Members::new([(host.node(), "slow")]));

@@ -2,7 +2,7 @@
 //!
 //! Owns the core's [`HashCheckSchedule`]. In `state::agreement`, `hashes` finds the divergent replica and `healing`
 //! when to ask for another state; `quarantine` acts on both. Other modules check `Replica::is_quarantined` and
-//! `may_decide` before they use a state.
+//! `is_trusted_leader` before they use a state.
 
 mod quarantine;
 

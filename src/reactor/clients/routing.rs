@@ -7,7 +7,7 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, 
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
-    BY_SLOT, ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local,
+    FLAG_BY_SLOT, ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local,
     parse_request, peek_route,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
@@ -319,7 +319,7 @@ pub(crate) fn handle_client_closed(
         builder.push(&Operation {
             sequence,
             kind: OperationKind::Call,
-            flags: BY_SLOT,
+            flags: FLAG_BY_SLOT,
             key: &route.slot.number().to_le_bytes(),
             value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.id]),
             expected: &[],

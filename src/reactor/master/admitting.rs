@@ -11,7 +11,7 @@ use sunstar_wire::movement::Order;
 
 use super::Placement;
 use super::checks::{PlacementChecks, busy_refusal};
-use super::leader::{QueuedRequest, Request, build_supervisor_view};
+use super::leader::{ProposedRequest, QueuedRequest, build_supervisor_view};
 use crate::admin::Administration;
 use crate::convert::map::encode_command_by;
 use crate::core::Core;
@@ -40,7 +40,7 @@ impl Placement {
         host: &mut Host,
         now: Time,
         i: usize,
-        Request { caller, operation }: Request,
+        ProposedRequest { caller, operation }: ProposedRequest,
         author: Option<String>,
     ) -> Result<(), GroupRefusal> {
         let (operation, is_forced) = match operation {
@@ -52,7 +52,7 @@ impl Placement {
         let is_supervised = self.sends_reports || self.leader.supervisor.has_reports();
         if !operation.moves_data() || !is_supervised {
             let command = self.command_for(host, i, &operation)?;
-            let request = Request { caller, operation };
+            let request = ProposedRequest { caller, operation };
             return self.propose_request(host, now, i, request, command, author.as_deref());
         }
         // Reject duplicates, so that a request retried after a timeout is not executed twice.
@@ -61,7 +61,7 @@ impl Placement {
         {
             return Err(busy_refusal());
         }
-        let request = Request { caller, operation };
+        let request = ProposedRequest { caller, operation };
         self.admission_queue.push_back(QueuedRequest {
             request,
             author,
@@ -69,7 +69,7 @@ impl Placement {
             arrived_at: now,
             awaits_reports: false,
         });
-        self.admit_at.get_or_insert(now);
+        self.admission_check_at.get_or_insert(now);
         Ok(())
     }
 
@@ -80,12 +80,14 @@ impl Placement {
         administration: &mut Administration,
         now: Time,
     ) {
-        if self.admit_at.take_if(|at| *at <= now).is_none() {
+        if self.admission_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         let Some(mut first) = self.admission_queue.pop_front() else { return };
-        let (asker, leader) =
-            (first.request.caller, host.index_of(META).filter(|&i| host.replicas[i].may_decide()));
+        let (asker, leader) = (
+            first.request.caller,
+            host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader()),
+        );
         let deposed =
             || refusal(GroupError::NoLeader, "another node took over; nothing was done here");
         let begun = leader.ok_or_else(deposed).and_then(|i| {
@@ -104,7 +106,8 @@ impl Placement {
         if let Err(refusal) = begun {
             administration.answer_placement(&mut host.core, asker, Err(refusal));
         }
-        self.admit_at = (!self.admission_queue.is_empty()).then_some(now + QUEUE_CHECK_INTERVAL);
+        self.admission_check_at =
+            (!self.admission_queue.is_empty()).then_some(now + QUEUE_CHECK_INTERVAL);
     }
 
     fn decide_admission(
@@ -136,7 +139,7 @@ impl Placement {
             command,
             time: waiting.arrived_at,
             is_forced: waiting.is_forced,
-            memory,
+            new_node_memory: memory,
         };
         let settled = &self.leader.converged_groups(map);
         let seat = build_supervisor_view(host, i, master, settled);
@@ -177,7 +180,7 @@ impl Placement {
         host: &mut Host,
         now: Time,
         i: usize,
-        request: Request,
+        request: ProposedRequest,
         command: Option<Command>,
         author: Option<&str>,
     ) -> Result<(), GroupRefusal> {

@@ -103,7 +103,7 @@ impl Placement {
 /// may be the same change, or may invalidate its checks.
 pub(super) fn may_propose(host: &Host, i: usize) -> bool {
     let replica = &host.replicas[i];
-    replica.may_decide()
+    replica.is_trusted_leader()
         && replica.machine.rules().has_layouts()
         && replica.applied_index() == replica.raft.last_index()
         && !replica.is_fenced(&host.core)

@@ -34,7 +34,7 @@ impl PlacementChecks<'_> {
         self.check_operation(operation)?;
         let master = self.replica.shard_master.master.as_ref().expect("checked above");
         let mut command =
-            to_command(operation, &incarnations(master.latest(), self.config, self.peers))?;
+            to_command(operation, &known_incarnations(master.latest(), self.config, self.peers))?;
         if !self.replica.machine.rules().has_policy() {
             command = command.map(adapt_to_old_version).transpose()?;
         }
@@ -102,7 +102,7 @@ impl PlacementChecks<'_> {
 
     /// Checks that all nodes are up. The map does not record liveness, and would place replicas on nodes that are down.
     fn check_all_up(&self, master: &Master) -> Result<(), GroupRefusal> {
-        let mut hosts = master.policy().hosts(master.latest()).into_iter();
+        let mut hosts = master.policy().eligible_nodes(master.latest()).into_iter();
         let down = hosts.find(|&node| node != self.config.node && !self.peers.is_up(node));
         let Some(node) = down else { return Ok(()) };
         let message = format!(
@@ -125,7 +125,7 @@ impl PlacementChecks<'_> {
     /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each of
     /// them must also have a known incarnation, since the group names it.
     fn check_founders(&self, master: &Master) -> Result<(), GroupRefusal> {
-        let hosts = master.policy().hosts(master.latest()).into_iter();
+        let hosts = master.policy().eligible_nodes(master.latest()).into_iter();
         let others: Vec<NodeId> = hosts.filter(|node| *node != self.config.node).collect();
         let mut spared =
             usize::from(master.policy().replicas).min(others.len() + 1).saturating_sub(1) / 2;
@@ -241,7 +241,7 @@ fn adapt_to_old_version(command: Command) -> Result<Command, GroupRefusal> {
 
 /// Returns the known incarnations of a map's nodes, in node order. A new group records those of its founding members,
 /// so that a node with a replaced disk can vote in it.
-pub(super) fn incarnations(
+pub(super) fn known_incarnations(
     map: &ShardMap,
     config: &ReactorConfig,
     peers: &Peers,

@@ -36,12 +36,12 @@ pub(super) enum Stage {
     Probing,
     Collect,
     /// The `Reconcile` command was proposed at this log index.
-    Proposed(Index, Outcome),
-    Decided(Outcome),
+    Proposed(Index, ReconcileOutcome),
+    Decided(ReconcileOutcome),
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Outcome {
+pub(super) struct ReconcileOutcome {
     /// The epoch from which groups resume. No group is beyond it, and the next map has the following epoch.
     pub(super) epoch: u64,
     pub(super) reconciliation: Reconciliation,
@@ -90,7 +90,7 @@ impl Reconciler {
 
     /// Returns the slots that `group` keeps, once the outcome is decided.
     pub(super) fn slots_of(&self, group: GroupId) -> Option<SlotAssignment> {
-        let Stage::Decided(Outcome { epoch, reconciliation, .. }) = &self.stage else {
+        let Stage::Decided(ReconcileOutcome { epoch, reconciliation, .. }) = &self.stage else {
             return None;
         };
         let mut slots = to_slot_runs(&reconciliation.owners);

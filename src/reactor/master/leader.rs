@@ -25,7 +25,7 @@ const CHANGE_AUTHORS_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct MasterLeader {
     /// The requests that were proposed here and are not applied yet.
-    pub(super) proposed_requests: PendingProposals<Request>,
+    pub(super) proposed_requests: PendingProposals<ProposedRequest>,
     /// Each group's progress, as its leader last reported it. Cleared when group 0's leader changes.
     pub(super) progress: BTreeMap<GroupId, GroupProgress>,
     /// For each node: the epoch of the last map sent, the send time, and the number of resends. Cleared on a leader
@@ -56,14 +56,14 @@ pub(super) struct MasterLeader {
 }
 
 #[derive(Debug)]
-pub(super) struct Request {
+pub(super) struct ProposedRequest {
     pub(super) caller: Caller,
     pub(super) operation: PlacementOperation,
 }
 
 #[derive(Debug)]
 pub(super) struct QueuedRequest {
-    pub(super) request: Request,
+    pub(super) request: ProposedRequest,
     pub(super) author: Option<String>,
     pub(super) is_forced: bool,
     pub(super) arrived_at: Time,

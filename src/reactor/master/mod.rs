@@ -50,7 +50,7 @@ pub(crate) struct Placement {
     /// The requests that may move data, in arrival order, until they are proposed or rejected.
     admission_queue: VecDeque<QueuedRequest>,
     /// When the first request in `admission_queue` is next checked for admission.
-    admit_at: Option<Time>,
+    admission_check_at: Option<Time>,
     /// Whether this node sends status reports to the shard master. If so, other nodes do too, and a new leader waits
     /// for their reports.
     sends_reports: bool,
@@ -63,8 +63,13 @@ pub(crate) struct Placement {
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let MasterLeader { resend_at, reconcile_at, idle_check_at, supervisor, .. } = &self.leader;
-        let deadlines =
-            [*resend_at, *reconcile_at, *idle_check_at, supervisor.review_due_at(), self.admit_at];
+        let deadlines = [
+            *resend_at,
+            *reconcile_at,
+            *idle_check_at,
+            supervisor.review_due_at(),
+            self.admission_check_at,
+        ];
         let due = deadlines.into_iter().flatten().min();
         if self.pending_upgrades.is_empty() { due } else { Some(Time(0)) }
     }

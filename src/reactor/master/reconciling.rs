@@ -29,7 +29,7 @@ use sunstar_placement::{LostSlots, META, Master, Reconciliation, ShardMap};
 use sunstar_wire::movement::{InventoryReport, Message, Order};
 
 use super::Placement;
-use super::inventories::{LOG_INTERVAL, Outcome, Reconciler, Stage, to_slot_runs};
+use super::inventories::{LOG_INTERVAL, ReconcileOutcome, Reconciler, Stage, to_slot_runs};
 use super::torn::TornTransaction;
 use crate::convert::map::encode_map;
 use crate::core::Core;
@@ -141,7 +141,7 @@ impl Placement {
     /// that supports reconciliation.
     fn reconciling_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
         let replica = &host.replicas[i];
-        let leads = self.leader.term == Some(replica.raft.term()) && replica.may_decide();
+        let leads = self.leader.term == Some(replica.raft.term()) && replica.is_trusted_leader();
         let is_current = replica.has_applied_own_term();
         let master = replica.shard_master.master.as_deref();
         master.filter(|_| leads && is_current && replica.machine.rules().reconciles())
@@ -283,7 +283,7 @@ fn propose_outcome(
     };
     if let Ok((_, index)) = host.propose_control(now, i, &order) {
         reconciler.stage =
-            Stage::Proposed(index, Outcome { epoch, reconciliation, torn_transactions });
+            Stage::Proposed(index, ReconcileOutcome { epoch, reconciliation, torn_transactions });
     }
 }
 

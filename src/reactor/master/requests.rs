@@ -6,7 +6,7 @@ use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
 
 use super::Placement;
-use super::leader::Request;
+use super::leader::ProposedRequest;
 use super::map::resend_progress;
 use super::views::slot_changes;
 use crate::admin::{Administration, Caller, Kind, LeaderRequest};
@@ -31,7 +31,7 @@ impl Placement {
         caller: Caller,
         request: MasterRequest,
     ) {
-        let leader = host.index_of(META).filter(|&i| host.replicas[i].may_decide());
+        let leader = host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader());
         let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
@@ -41,7 +41,7 @@ impl Placement {
             matches!((caller, &request), (Caller::Local(_), MasterRequest::State { .. }));
         let begun = match (leader, caller, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
-                self.submit_request(host, now, i, Request { caller, operation }, author)
+                self.submit_request(host, now, i, ProposedRequest { caller, operation }, author)
             }
             (None, Caller::Local(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
                 administration.ask_leader(host, question(ticket), &operation)
@@ -156,7 +156,7 @@ impl Placement {
         };
         let replica = &host.replicas[i];
         let term = replica.raft.term();
-        let wanted = replica.may_decide() && replica.shard_master.master.is_none();
+        let wanted = replica.is_trusted_leader() && replica.shard_master.master.is_none();
         if !wanted || self.leader.bootstrap_term == Some(term) || host.core.persistence.is_full() {
             return;
         }
@@ -184,7 +184,7 @@ impl Placement {
         }
         let replica = &mut host.replicas[i];
         let decisions = std::mem::take(&mut replica.shard_master.decisions);
-        let leads = replica.may_decide().then(|| replica.raft.term());
+        let leads = replica.is_trusted_leader().then(|| replica.raft.term());
         if self.leader.update_term(leads) {
             resend_progress(host, movement);
         }
@@ -214,7 +214,8 @@ impl Placement {
     ) {
         let applied = host.replicas[i].applied_index();
         while let Some(awaited) = self.leader.proposed_requests.take_upto(applied) {
-            let PendingProposal { term, index, waiter: Request { caller, operation } } = awaited;
+            let PendingProposal { term, index, waiter: ProposedRequest { caller, operation } } =
+                awaited;
             let wall = host.replicas[i].log_time(&host.core, now);
             let found = decisions.iter().find(|it| (it.term, it.index) == (term, index));
             let master = &host.replicas[i].shard_master.master;

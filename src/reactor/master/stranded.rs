@@ -19,7 +19,7 @@ use sunstar_wire::movement::Order;
 
 use super::Placement;
 use super::arranging::may_propose;
-use super::checks::{incarnations, may_be_member};
+use super::checks::{known_incarnations, may_be_member};
 use super::inventories::Reconciler;
 use super::leader::MasterLeader;
 use crate::convert::map::encode_command;
@@ -60,7 +60,7 @@ impl Placement {
             leader.idle_check_at = Some(now + REPLACE_RETRY_DELAY);
             return;
         }
-        let mut up = incarnations(master.latest(), &core.config, &core.peers);
+        let mut up = known_incarnations(master.latest(), &core.config, &core.peers);
         up.retain(|it| core.is_reachable(it.0));
         let commands = master.successors(&groups, &up);
         if !commands.is_empty() {

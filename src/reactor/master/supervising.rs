@@ -5,7 +5,7 @@ use sunstar_placement::{Command, META, NodeState, PlanStatus, PolicyChange, Step
 
 use super::Placement;
 use super::arranging::try_propose_command;
-use super::checks::incarnations;
+use super::checks::known_incarnations;
 use super::leader::{MasterLeader, build_supervisor_view};
 use crate::host::Host;
 
@@ -41,7 +41,7 @@ impl Placement {
             return;
         }
         let leads = |&i: &usize| {
-            host.replicas[i].may_decide() && host.replicas[i].shard_master.master.is_some()
+            host.replicas[i].is_trusted_leader() && host.replicas[i].shard_master.master.is_some()
         };
         let Some(i) = host.index_of(META).filter(leads) else {
             self.leader.supervisor = Supervisor::default();
@@ -52,7 +52,11 @@ impl Placement {
         let settled = &self.leader.converged_groups(master.latest());
         let seat = build_supervisor_view(host, i, master, settled);
         let Some(mut command) = self.leader.supervisor.replan(now, wall, seat) else { return };
-        command.set_founders(&incarnations(master.latest(), &host.core.config, &host.core.peers));
+        command.set_founders(&known_incarnations(
+            master.latest(),
+            &host.core.config,
+            &host.core.peers,
+        ));
         if try_propose_command(host, now, i, &command)
             && let Command::Take(Step { reason: why, .. }) = command.base()
         {

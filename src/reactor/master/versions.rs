@@ -62,7 +62,8 @@ impl Placement {
     fn next_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
         let replica = &host.replicas[i];
         let (applied, _) = replica.last_applied_in_log();
-        let decides = replica.may_decide() && replica.is_hosted() && replica.has_applied_own_term();
+        let decides =
+            replica.is_trusted_leader() && replica.is_hosted() && replica.has_applied_own_term();
         // Secondary lanes have no state machine, so they have no version to upgrade.
         if !decides || replica.group.lane() > 0 || replica.upgrade_index.0 > applied {
             return None;

@@ -86,7 +86,7 @@ impl MembersView<'_> {
 
     /// Whether a group led here differs from the map in members or lanes, or has a member with an unexpected incarnation.
     fn needs_reconciling(&self) -> bool {
-        self.replica.may_decide()
+        self.replica.is_trusted_leader()
             && (self.members_differ()
                 || self.mismatched_member().is_some()
                 || self.replica.missing_lane(&self.core.map).is_some())

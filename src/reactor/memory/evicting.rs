@@ -21,7 +21,7 @@ use sunstar_wire::peer::ReservationStatus;
 use super::surveying::advance_eviction_poll;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{Body, Quota, Shortfall};
+use crate::messages::memory::{EvictionQuota, MemoryBody, Shortfall};
 use crate::replica::Replica;
 use crate::state::memory::asking::Reserver;
 use crate::state::memory::pressure::GroupEviction;
@@ -80,7 +80,7 @@ fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let GroupEviction { quota, last_proposal, lagging_data_min, .. } = replica.memory.eviction;
     let Some(quota) = quota else { return };
     let may_write = core.persistence.can_write() && !is_paused && !replica.awaits_leader();
-    let may_choose = replica.may_decide() && may_write;
+    let may_choose = replica.is_trusted_leader() && may_write;
     if may_choose && (replica.has_victims_in_flight() || replica.machine.is_suspended()) {
         return;
     }
@@ -103,7 +103,7 @@ fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let bytes = bytes.saturating_sub(victims.freed_bytes);
     let is_behind = bytes > 0 && victims.is_full;
     host.replicas[i].memory.eviction = GroupEviction {
-        quota: (bytes > 0).then_some(Quota { bytes, ..quota }),
+        quota: (bytes > 0).then_some(EvictionQuota { bytes, ..quota }),
         last_proposal: (entry, victims.freed_bytes),
         sampled_ranks: None,
         lagging_data_min: is_behind.then(|| lagging_data_min.map_or(data, |least| least.min(data))),
@@ -135,7 +135,7 @@ impl Core {
 
     /// Returns the node's data bytes, using the last reported values for other cores.
     pub(super) const fn node_data_bytes(&self) -> u64 {
-        self.usage.data + self.memory.share.other_cores_usage().data_bytes
+        self.usage.data_bytes + self.memory.share.other_cores_usage().data_bytes
     }
 
     pub(super) const fn node_evictable_bytes(&self) -> u64 {
@@ -192,7 +192,7 @@ impl Core {
         // With a nonzero `eviction_floor`, the data above it is already being evicted, so no request is needed.
         if lacks > 0 && self.eviction_floor() == 0 {
             let shortfall = Shortfall { bytes: lacks, node_data_bytes: self.node_data_bytes() };
-            self.send_to(now, BALANCER_CORE, Body::Shortfall(shortfall));
+            self.send_to(now, BALANCER_CORE, MemoryBody::Shortfall(shortfall));
         }
         let is_known = self.peers.versions.in_force.rules().surveys_leaders_for_eviction();
         Some(if is_known { ReservationStatus::Evicting } else { ReservationStatus::Exhausted })
@@ -221,17 +221,17 @@ impl Replica {
     }
 
     /// Handles a member's request to evict keys. Evictions that other members have requested count towards it.
-    pub(super) fn on_quota(&mut self, core: &mut Core, now: Time, quota: Quota) {
-        if self.may_decide() && self.maybe_defer_quota(core, now) {
+    pub(super) fn on_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
+        if self.is_trusted_leader() && self.maybe_defer_quota(core, now) {
             return;
         }
         let pressure = &mut core.memory.pressure;
         let staying = self.machine.data_size().bytes.saturating_sub(self.evicting_bytes());
         let bytes = quota.bytes.min(staying.saturating_sub(quota.size_min));
         let may_evict = self.machine.rules().evicts_keys() && pressure.eviction_config.is_some();
-        if bytes > 0 && may_evict && self.may_decide() {
-            let earlier = self.memory.eviction.quota.unwrap_or(Quota { bytes: 0, ..quota });
-            self.memory.eviction.quota = Some(Quota {
+        if bytes > 0 && may_evict && self.is_trusted_leader() {
+            let earlier = self.memory.eviction.quota.unwrap_or(EvictionQuota { bytes: 0, ..quota });
+            self.memory.eviction.quota = Some(EvictionQuota {
                 bytes: earlier.bytes + bytes,
                 size_min: earlier.size_min.min(quota.size_min),
                 ..quota
@@ -244,14 +244,14 @@ impl Replica {
     pub(super) fn shrink_to(&mut self, core: &mut Core, now: Time, state: u64) {
         let bytes = self.machine.bytes().saturating_sub(state);
         let size_min = self.machine.data_size().bytes.saturating_sub(bytes);
-        self.on_quota(core, now, Quota { group: self.group, bytes, size_min, rank_min: 0 });
+        self.on_quota(core, now, EvictionQuota { group: self.group, bytes, size_min, rank_min: 0 });
     }
 
     /// Encodes an entry's state size limit (allowance), including the data bound that `maxmemory` or eviction imposes.
     pub(super) fn encode_size_limit(&self, core: &Core, now: Time, asking: &Reserver) -> Vec<u8> {
         if self.defers_eviction(core, now) && self.defers_at_maxmemory(core, asking) {
-            let bytes_max =
-                (core.data_limit() + self.last_usage.data).saturating_sub(core.node_data_bytes());
+            let bytes_max = (core.data_limit() + self.last_usage.data_bytes)
+                .saturating_sub(core.node_data_bytes());
             let bound = DataLimit {
                 bytes_max,
                 counts_persistent: true,
@@ -262,7 +262,7 @@ impl Replica {
         }
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
         let (kept, evictable) =
-            (self.last_usage.data - self.last_usage.evictable, pressure.evictable_keys());
+            (self.last_usage.data_bytes - self.last_usage.evictable, pressure.evictable_keys());
         let bytes_max = pressure
             .maxmemory
             .map(|it| it.saturating_add(kept).saturating_sub(core.unevictable_bytes()));
@@ -278,7 +278,7 @@ impl Replica {
         // Cluster version 5 has one limit for data and working memory, and members do not report whether they evict. So
         // while the node exceeds its limit, data must not grow into working memory that is freed meanwhile.
         let limited = bytes_max
-            .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data));
+            .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data_bytes));
         if let Some(bytes_max) =
             limited.filter(|&it| it <= asking.size_limit && evictable != Evictable::All)
         {

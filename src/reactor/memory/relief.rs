@@ -88,7 +88,12 @@ impl Replica {
             && self.machine.rules().separates_working_memory()
             && self.has_spare_nodes(core)
             && now
-                < deadline(asking, now, self.move_status(core), is_gathered || self.has_moves(core))
+                < slot_move_deadline(
+                    asking,
+                    now,
+                    self.move_status(core),
+                    is_gathered || self.has_moves(core),
+                )
     }
 
     /// Returns whether to defer a member's eviction request. Deferring starts a wait that times out unless slots move.
@@ -147,12 +152,12 @@ const fn is_small_growth(growth: u64, limit: u64) -> bool {
 
 /// Returns whether commands keep waiting for slots to move. New `progress` renews the wait if `may_come` is set.
 fn extend_wait(asking: &mut Reserver, now: Time, progress: (u64, usize), may_come: bool) -> bool {
-    let until = deadline(asking, now, progress, may_come);
+    let until = slot_move_deadline(asking, now, progress, may_come);
     asking.slot_move_wait = Some(SlotMoveWait { progress, until, last_shortage_at: now });
     now < until
 }
 
-fn deadline(asking: &Reserver, now: Time, stage: (u64, usize), may_come: bool) -> Time {
+fn slot_move_deadline(asking: &Reserver, now: Time, stage: (u64, usize), may_come: bool) -> Time {
     match asking.slot_move_wait.filter(|it| now < it.last_shortage_at + MOVE_WAIT_COOLDOWN) {
         Some(last) if last.progress == stage => last.until,
         // This group's moves have progressed, and other groups' slots may still be leaving the full member.

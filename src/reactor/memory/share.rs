@@ -3,9 +3,9 @@
 use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
-use crate::messages::memory::{Body, CoreShare, CoreStats, MemoryMessage, UsageBytes};
+use crate::messages::memory::{CoreShare, CoreStats, MemoryBody, MemoryMessage, UsageBytes};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::memory::bank::divide;
+use crate::state::memory::bank::divide_memory;
 use crate::state::memory::share::BALANCER_CORE;
 
 /// The divisor N: the unreported usage of all cores together stays below about 1/N of the node's memory.
@@ -23,11 +23,11 @@ impl Core {
         let reserved = if is_planted(PlantedBug::RoomPromisedTwice) { 0 } else { held.reserved };
         UsageBytes {
             state_bytes: held.state,
-            data_bytes: held.data,
+            data_bytes: held.data_bytes,
             evictable: held.evictable,
             pending_removal: held.pending_removal,
             total: held.state + reserved,
-            incoming_snapshots: held.incoming,
+            incoming_snapshots: held.incoming_snapshot,
             cow_images: self.memory.image_bytes,
             replica_count: self.memory.replica_count,
         }
@@ -100,7 +100,7 @@ impl Core {
             if self.config.core == BALANCER_CORE {
                 share.balancer.request_round();
             } else {
-                share.send(BALANCER_CORE, Body::RebalanceRequest);
+                share.send(BALANCER_CORE, MemoryBody::RebalanceRequest);
             }
         }
         share.requested_round
@@ -121,7 +121,7 @@ impl Core {
         }
         if self.memory.share.balancer.maybe_begin(now, self.config.smp) {
             for core in 1..self.config.smp {
-                self.memory.share.send(CoreId(core), Body::CollectUsage);
+                self.memory.share.send(CoreId(core), MemoryBody::CollectUsage);
             }
             self.report_usage(now);
         }
@@ -163,7 +163,7 @@ impl Core {
     }
 
     /// Sends a message about memory to a core, which may be this one.
-    pub(super) fn send_to(&mut self, now: Time, to: CoreId, body: Body) {
+    pub(super) fn send_to(&mut self, now: Time, to: CoreId, body: MemoryBody) {
         if to == self.config.core {
             self.dispatch_memory_message(now, to, body);
         } else {
@@ -171,20 +171,22 @@ impl Core {
         }
     }
 
-    fn dispatch_memory_message(&mut self, now: Time, from: CoreId, body: Body) {
+    fn dispatch_memory_message(&mut self, now: Time, from: CoreId, body: MemoryBody) {
         let pressure = &mut self.memory.pressure;
         match body {
-            Body::RebalanceRequest => self.memory.share.balancer.request_round(),
-            Body::CollectUsage => self.memory.share.report_requested = true,
-            Body::UsageReport(tally) => self.handle_usage_report(now, from, tally),
-            Body::AssignedShare(portion) => self.set_memory_allotment(portion),
-            Body::Shortfall(shortfall) => self.record_shortfall(shortfall),
-            Body::EvictionPoll => {
+            MemoryBody::RebalanceRequest => self.memory.share.balancer.request_round(),
+            MemoryBody::CollectUsage => self.memory.share.report_requested = true,
+            MemoryBody::UsageReport(tally) => self.handle_usage_report(now, from, tally),
+            MemoryBody::AssignedShare(portion) => self.set_memory_allotment(portion),
+            MemoryBody::Shortfall(shortfall) => self.record_shortfall(shortfall),
+            MemoryBody::EvictionPoll => {
                 pressure.eviction_poll_requested = true;
                 pressure.schedule_eviction_check(now);
             }
-            Body::EvictionReports(reports) => self.on_reports(now, from, reports),
-            Body::EvictionQuotas(quotas, spared) => {
+            MemoryBody::EvictionReports(reports) => {
+                self.handle_eviction_reports(now, from, reports);
+            }
+            MemoryBody::EvictionQuotas(quotas, spared) => {
                 (pressure.quotas, pressure.in_use_bytes) =
                     (quotas, (spared, now + IN_USE_REPORT_TTL));
                 pressure.schedule_eviction_check(now);
@@ -198,14 +200,15 @@ impl Core {
         share.allotment.bytes = share.allotment.bytes.min(usage.total);
         let tally = CoreStats { usage, demand: share.demand };
         (share.last_report, share.reports_sent) = (tally, share.reports_sent + 1);
-        self.send_to(now, BALANCER_CORE, Body::UsageReport(tally));
+        self.send_to(now, BALANCER_CORE, MemoryBody::UsageReport(tally));
     }
 
     fn handle_usage_report(&mut self, now: Time, from: CoreId, tally: CoreStats) {
         let Some(tallies) = self.memory.share.balancer.add(now, from, tally) else { return };
-        let portions = divide(&tallies, self.config.memory_max, self.config.overcommit_bytes_max());
+        let portions =
+            divide_memory(&tallies, self.config.memory_max, self.config.overcommit_bytes_max());
         for (portion, core) in portions.into_iter().zip((0..).map(CoreId)) {
-            self.send_to(now, core, Body::AssignedShare(portion));
+            self.send_to(now, core, MemoryBody::AssignedShare(portion));
         }
     }
 
@@ -223,7 +226,7 @@ impl Core {
     /// Returns the memory budget of this core's copy-on-write images. Cores share a deficit in proportion to their use.
     pub(crate) fn image_budget(&self) -> u64 {
         let (others, own) = (self.memory.share.other_cores_usage(), self.memory.image_bytes);
-        let taken = self.node_usage() + self.usage.incoming + others.incoming_snapshots;
+        let taken = self.node_usage() + self.usage.incoming_snapshot + others.incoming_snapshots;
         let room = self.footprint_max().saturating_sub(taken);
         let room = room.max(self.config.memory_max / IMAGE_BUDGET_DIVISOR);
         let part =

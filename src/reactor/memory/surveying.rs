@@ -12,12 +12,12 @@
 //! Every node surveys, not only those that lead: nodes hold different groups, and have different `--memory`.
 
 use sunstar_base::{CoreId, Micros, NodeId, Time};
-use sunstar_kv::RANK_MIN;
+use sunstar_kv::EVICTION_RANK_MIN;
 use sunstar_wire::peer::MemoryMessage;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{Body, Quota, Report, Shortfall};
+use crate::messages::memory::{EvictionQuota, MemoryBody, Report, Shortfall};
 use crate::replica::Replica;
 use crate::state::memory::pressure::EvictionPoll;
 use crate::state::memory::quotas::{EvictionLimits, compute};
@@ -40,7 +40,7 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
         let deadline = now + Micros(core.config.election_timeout.0 / POLL_TIMEOUT_DIVISOR);
         let (number, pending, reports) = (core.next_id(), Vec::new(), Vec::new());
         core.memory.pressure.poll = Some(EvictionPoll { number, deadline, pending, reports });
-        for replica in replicas.iter_mut().filter(|it| it.last_usage.data > 0) {
+        for replica in replicas.iter_mut().filter(|it| it.last_usage.data_bytes > 0) {
             replica.poll_leader_for_eviction(core, now, number);
         }
     }
@@ -50,7 +50,7 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
     {
         let silent = replicas.iter().filter(|it| pending.contains(&it.group));
         reports.extend(silent.map(Replica::unconfirmed_report));
-        core.send_to(now, BALANCER_CORE, Body::EvictionReports(reports));
+        core.send_to(now, BALANCER_CORE, MemoryBody::EvictionReports(reports));
     } else if let Some(deadline) = core.memory.pressure.poll.as_ref().map(|poll| poll.deadline) {
         core.memory.pressure.schedule_eviction_check(deadline);
     }
@@ -78,7 +78,7 @@ impl Core {
             let poll = &mut self.memory.pressure.node_eviction_poll;
             (poll.current_shortfall, poll.pending_cores) = (poll.shortfall.take(), self.config.smp);
             for core in 0..self.config.smp {
-                self.send_to(now, CoreId(core), Body::EvictionPoll);
+                self.send_to(now, CoreId(core), MemoryBody::EvictionPoll);
             }
         }
     }
@@ -91,7 +91,12 @@ impl Core {
 
     /// On core 0: takes the reports of one core's groups, and decides the quotas once all cores
     /// have reported.
-    pub(super) fn on_reports(&mut self, now: Time, from: CoreId, reports: Vec<Report>) {
+    pub(super) fn handle_eviction_reports(
+        &mut self,
+        now: Time,
+        from: CoreId,
+        reports: Vec<Report>,
+    ) {
         let poll = &mut self.memory.pressure.node_eviction_poll;
         poll.reports.push((from, reports));
         poll.pending_cores -= 1;
@@ -106,11 +111,11 @@ impl Core {
         let limits =
             EvictionLimits { limit: self.data_limit(), headroom: self.overhead(), samples };
         let quotas = compute(&all, limits, shortfall);
-        let spared = all.iter().map(|it| it.in_use).fold(0, u64::saturating_add);
+        let spared = all.iter().map(|it| it.in_use_bytes).fold(0, u64::saturating_add);
         for (core, reports) in &by_core {
             let own =
                 quotas.iter().filter(|quota| reports.iter().any(|it| it.group == quota.group));
-            self.send_to(now, *core, Body::EvictionQuotas(own.copied().collect(), spared));
+            self.send_to(now, *core, MemoryBody::EvictionQuotas(own.copied().collect(), spared));
         }
     }
 
@@ -152,7 +157,7 @@ impl Replica {
     /// The report for a group whose leader does not answer. Any of its data may be gone by now, so
     /// no key is evicted on its account.
     fn unconfirmed_report(&self) -> Report {
-        let size = self.last_usage.data;
+        let size = self.last_usage.data_bytes;
         Report { group: self.group, size, unconfirmed: size, ..Report::default() }
     }
 
@@ -160,20 +165,23 @@ impl Replica {
     /// member knows all reads, so groups evict in proportion to their sizes.
     fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> Report {
         let report = Report { sample: Vec::new(), ..self.own_report(core, now) };
-        let each = report.evictable.div_ceil(SAMPLED_KEYS);
-        Report { sample: (0..SAMPLED_KEYS).map(|tie| (RANK_MIN + tie, each)).collect(), ..report }
+        let each = report.evictable_bytes.div_ceil(SAMPLED_KEYS);
+        Report {
+            sample: (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect(),
+            ..report
+        }
     }
 
     /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
     pub(super) fn answer_poll(&mut self, core: &mut Core, now: Time, node: NodeId, number: u64) {
-        if !self.may_decide() {
+        if !self.is_trusted_leader() {
             return;
         }
-        let Report { size, unconfirmed, evictable, in_use, sample, .. } =
+        let Report { size, unconfirmed, evictable_bytes: evictable, in_use_bytes, sample, .. } =
             self.own_report(core, now);
         let words = sample.into_iter().flat_map(<[u64; 2]>::from);
         let ranks = &words.flat_map(u64::to_le_bytes).collect::<Vec<_>>();
-        let (data, unsure, spared) = (size, unconfirmed, in_use);
+        let (data, unsure, spared) = (size, unconfirmed, in_use_bytes);
         let report = MemoryMessage::Report { number, data, unsure, evictable, spared, ranks };
         self.send_memory_message(core, now, node, report);
     }
@@ -194,20 +202,20 @@ impl Replica {
             group: self.group,
             size: data.bytes.saturating_sub(going),
             unconfirmed: self.machine.pending_removal_bytes(),
-            evictable: evictable.saturating_sub(going),
-            in_use: self.machine.protected_bytes(time),
+            evictable_bytes: evictable.saturating_sub(going),
+            in_use_bytes: self.machine.protected_bytes(time),
             sample: ranks.clone(),
         }
     }
 
-    fn forward_quota(&mut self, core: &mut Core, now: Time, quota: Quota) {
+    fn forward_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
         let Some(leader) = self.raft.leader() else { return };
-        let Quota { bytes, size_min: data, rank_min, .. } = quota;
+        let EvictionQuota { bytes, size_min: data, rank_min, .. } = quota;
         let message = if core.peers.versions.in_force.rules().surveys_leaders_for_eviction() {
             MemoryMessage::Evict { bytes, data, rank_min }
         } else {
             MemoryMessage::Shrink {
-                bytes: self.last_usage.state.saturating_sub(self.last_usage.data) + data,
+                bytes: self.last_usage.state.saturating_sub(self.last_usage.data_bytes) + data,
             }
         };
         self.send_memory_message(core, now, leader, message);

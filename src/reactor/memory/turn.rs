@@ -6,7 +6,7 @@ use sunstar_wire::peer::{MemoryMessage, PeerBody};
 use super::surveying::decode_ranks;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{MemoryDemand, Quota, Report};
+use crate::messages::memory::{EvictionQuota, MemoryDemand, Report};
 use crate::replica::Replica;
 
 /// How often unused reservations are reclaimed while any group waits for memory.
@@ -167,12 +167,19 @@ impl Replica {
             MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
                 let (group, sample) = (self.group, decode_ranks(ranks));
-                let (size, unconfirmed, in_use) = (data, unsure, spared);
-                let report = Report { group, size, unconfirmed, evictable, in_use, sample };
+                let (size, unconfirmed, in_use_bytes) = (data, unsure, spared);
+                let report = Report {
+                    group,
+                    size,
+                    unconfirmed,
+                    evictable_bytes: evictable,
+                    in_use_bytes,
+                    sample,
+                };
                 core.handle_leader_report(now, number, report);
             }
             MemoryMessage::Evict { bytes, data, rank_min } => {
-                let quota = Quota { group: self.group, bytes, size_min: data, rank_min };
+                let quota = EvictionQuota { group: self.group, bytes, size_min: data, rank_min };
                 self.on_quota(core, now, quota);
             }
         }

@@ -173,7 +173,7 @@ fn forward_entries(host: &mut Host, now: Time, i: usize) {
     let entries = entries.take_while(fits).map(|entry| LaneEntry::new(entry, Vec::new()));
     let mut entries: Vec<LaneEntry<Bytes>> = entries.collect();
     for entry in &mut entries {
-        entry.waiters = replica.resolve(&mut host.core, entry.term, entry.index);
+        entry.waiters = replica.take_entry_waiters(&mut host.core, entry.term, entry.index);
     }
     let next_index = next_index.plus(entries.len() as u64);
     replica.lanes.sender.as_mut().expect("a lane has one").subscription =

@@ -15,7 +15,7 @@ use crate::host::Host;
 use crate::messages::lanes::{LaneBody, LaneMessage, LaneRole, ToLane};
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
-use crate::state::current_entry::apply_empty;
+use crate::state::current_entry::apply_empty_entry;
 use crate::state::merging::ends::{LaneReader, Readers};
 use crate::state::merging::{Lanes, Merger, to_merge_entry};
 
@@ -217,7 +217,7 @@ fn apply_merged(
         left = left.saturating_sub(merged.entry.cost());
         let waiting = match inlets.get_mut(&merged.lane) {
             Some(inlet) => inlet.take_waiters(index),
-            None => replica.resolve(&mut host.core, term, index),
+            None => replica.take_entry_waiters(&mut host.core, term, index),
         };
         replica.apply_merged(&mut host.core, merged, waiting);
     }
@@ -307,7 +307,7 @@ impl Replica {
     /// Applies an entry in its place in the merged order.
     fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiter>) {
         let own_term = (merged.lane == self.group).then_some(merged.entry.term);
-        self.publisher.prepare(&mut self.machine, &core.broker, own_term);
+        self.publisher.set_event_recording(&mut self.machine, &core.broker, own_term);
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Lanes have independent terms, so take the maximum: the state machine requires non-decreasing terms.
         let term = term.max(self.machine.applied().1);
@@ -317,7 +317,7 @@ impl Replica {
                 return;
             }
         } else {
-            apply_empty(&mut self.machine, index, term, timestamp);
+            apply_empty_entry(&mut self.machine, index, term, timestamp);
         }
         self.count_removals(core);
         self.maybe_record_hash(index);

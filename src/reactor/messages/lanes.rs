@@ -106,7 +106,11 @@ impl LaneEntry<Bytes> {
 
 impl<P> FromLane<P> {
     /// Converts the message's payloads with `payload`, and its waiting requests with `seen`.
-    fn map<Q>(self, payload: impl Fn(P) -> Q, seen: impl Fn(&mut Vec<Waiter>)) -> FromLane<Q> {
+    fn map_payloads<Q>(
+        self,
+        payload: impl Fn(P) -> Q,
+        seen: impl Fn(&mut Vec<Waiter>),
+    ) -> FromLane<Q> {
         match self {
             Self::Entries { request, entries } => {
                 let entries = entries.into_iter().map(|mut entry| {
@@ -132,7 +136,7 @@ impl<P> FromLane<P> {
 impl FromLane<Bytes> {
     /// Prepares the message for sending from core `from` to core `to`: copies payloads and translates origins.
     pub(crate) fn into_remote(self, from: CoreId, to: CoreId) -> FromLane {
-        self.map(
+        self.map_payloads(
             |payload| AlignedBuf::copy_of(&payload),
             |waiting| translate_origins(waiting, from, to),
         )
@@ -142,7 +146,7 @@ impl FromLane<Bytes> {
 impl FromLane {
     /// Converts a message from another core for use on this one.
     pub(crate) fn into_local(self) -> FromLane<Bytes> {
-        self.map(Bytes::from, |_| {})
+        self.map_payloads(Bytes::from, |_| {})
     }
 }
 

@@ -5,10 +5,10 @@ use sunstar_base::GroupId;
 
 /// A message about memory between the cores of a node.
 #[derive(Debug)]
-pub struct MemoryMessage(pub(crate) Body);
+pub struct MemoryMessage(pub(crate) MemoryBody);
 
 #[derive(Clone, Debug)]
-pub(crate) enum Body {
+pub(crate) enum MemoryBody {
     RebalanceRequest,
     CollectUsage,
     UsageReport(CoreStats),
@@ -20,7 +20,7 @@ pub(crate) enum Body {
     /// To core 0: the leaders' answers to an eviction poll.
     EvictionReports(Vec<Report>),
     /// From core 0: the eviction quotas of the core's groups, and the node's evictable bytes that commands are using.
-    EvictionQuotas(Vec<Quota>, u64),
+    EvictionQuotas(Vec<EvictionQuota>, u64),
 }
 
 /// The memory that a waiting command or slot lacks.
@@ -41,16 +41,16 @@ pub(crate) struct Report {
     /// The part of `size` that another group may also count, or that no leader has confirmed.
     pub unconfirmed: u64,
     /// The part of `size` that the eviction policy may evict.
-    pub evictable: u64,
+    pub evictable_bytes: u64,
     /// The part of `evictable` in keys that waiting commands use.
-    pub in_use: u64,
+    pub in_use_bytes: u64,
     /// A sample of the group's evictable keys: the rank of each, and the bytes that it stands for.
     pub sample: Vec<(u64, u64)>,
 }
 
 /// A request that a group evict a certain amount of data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Quota {
+pub(crate) struct EvictionQuota {
     pub group: GroupId,
     /// The most bytes to evict.
     pub bytes: u64,

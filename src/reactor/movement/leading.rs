@@ -13,7 +13,7 @@ use crate::state::movement::view::{MoveResources, View};
 impl Replica {
     /// Whether this replica is the leader that decides about its group's slots.
     pub(super) fn leads_slot_moves(&self) -> bool {
-        let leads = self.may_decide() && self.is_hosted();
+        let leads = self.is_trusted_leader() && self.is_hosted();
         let has_slots = self.group != META && self.group.lane() == 0;
         // Until a leader has applied an entry of its own term, earlier leaders' migration entries may be unapplied.
         leads && has_slots && self.has_applied_own_term()

@@ -64,7 +64,7 @@ pub(crate) struct Peers {
     clocks: VecMap<NodeId, NodeClock>,
     batches: VecMap<PeerCore, OutgoingBatch>,
     /// Tracks the large batches that may still be in transit.
-    pub bulk: bulk::LargeBatches,
+    pub large_batches: bulk::LargeBatches,
     mesh: PartialMesh,
     /// Whether this node, as a host of group 0 in a large cluster, sent a shard map in this event-loop turn. If so, the
     /// batch builders are dropped, since each would keep a map-sized buffer.

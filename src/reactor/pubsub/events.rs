@@ -37,7 +37,12 @@ impl Publisher {
     /// Sets whether `machine` records keyspace events for the next entry. `term` is that entry's term, or `None` if it
     /// comes from a secondary lane.
     #[inline]
-    pub(crate) fn prepare(&mut self, machine: &mut Machine, broker: &Broker, term: Option<Term>) {
+    pub(crate) fn set_event_recording(
+        &mut self,
+        machine: &mut Machine,
+        broker: &Broker,
+        term: Option<Term>,
+    ) {
         let (Self { led_term, applied_term }, setting) = (self, &broker.notifications);
         *applied_term = term.or(*applied_term);
         let classes =

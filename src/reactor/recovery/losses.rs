@@ -128,8 +128,8 @@ pub(crate) fn loss_kind_name(doubt: Doubt) -> &'static str {
 
 fn encode_loss_kind(doubt: Doubt) -> u8 {
     match doubt {
-        Doubt::Entries => LossRecord::ENTRIES,
-        Doubt::Votes => LossRecord::VOTES,
+        Doubt::Entries => LossRecord::LOST_ENTRIES,
+        Doubt::Votes => LossRecord::LOST_VOTES,
         Doubt::Blank => LossRecord::LOST_ALL,
     }
 }
@@ -137,7 +137,7 @@ fn encode_loss_kind(doubt: Doubt) -> u8 {
 /// Decodes the kind of a possible data loss. For safety, an unknown number means that votes may be lost too.
 fn loss_kind(number: u8) -> Doubt {
     match number {
-        LossRecord::ENTRIES => Doubt::Entries,
+        LossRecord::LOST_ENTRIES => Doubt::Entries,
         LossRecord::LOST_ALL => Doubt::Blank,
         _ => Doubt::Votes,
     }

@@ -82,12 +82,12 @@ impl VoterOverride {
 }
 
 /// The replicas of a core whose node does not run.
-pub struct Offline {
+pub struct OfflineCore {
     core: Core,
     replicas: Vec<Replica>,
 }
 
-impl Offline {
+impl OfflineCore {
     /// Recovers a core as it was when its process ended.
     ///
     /// # Errors
@@ -183,8 +183,8 @@ fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
                 Some(Order::BeginEpoch { gained_slots, .. }) => {
                     slots_of(&gained_slots).for_each(|slot| slots.insert(slot));
                 }
-                Some(Order::Adopt { owned, lost, .. }) => {
-                    slots = slots_of(&owned).chain(slots_of(&lost)).collect();
+                Some(Order::Adopt { owned_slots, lost_slots, .. }) => {
+                    slots = slots_of(&owned_slots).chain(slots_of(&lost_slots)).collect();
                 }
                 Some(Order::Settle(award)) => slots = slots_of(&award.slots).collect(),
                 _ => {}

@@ -53,8 +53,8 @@ pub(crate) fn recover(
     recovered: Recovered,
 ) -> Result<(Core, Vec<Replica>), RecoverError> {
     let Recovered { log, snapshots, snapshots_lost, has_joined } = recovered;
-    let wal::Recovered { groups: mut logs, state, has_unknown_loss, .. } = log;
-    let log = wal::Log::resume(config.log_config(), state);
+    let wal::RecoveredLog { groups: mut logs, log_state, has_unknown_loss, .. } = log;
+    let log = wal::Log::resume(config.log_config(), log_state);
     let mut newest = newest_snapshots(snapshots);
     let (mut replicas, mut resets, mut removals) = (Vec::new(), Vec::new(), Vec::new());
     let (mut found, mut retired) = (Vec::new(), Vec::new());
@@ -415,7 +415,7 @@ fn initial_state(group: GroupId) -> Machine {
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// The contents of the core's log.
-    pub log: wal::Recovered,
+    pub log: wal::RecoveredLog,
     /// Every snapshot of this core that is whole, in any order.
     pub snapshots: Vec<LoadedSnapshot>,
     /// Groups whose newest snapshot is damaged: see [`Self::mark_snapshot_lost`].

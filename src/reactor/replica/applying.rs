@@ -8,7 +8,7 @@ use sunstar_raft::{self as raft, EntryKind};
 use super::Replica;
 use crate::core::Core;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::current_entry::apply_empty;
+use crate::state::current_entry::apply_empty_entry;
 use crate::state::movement::state::GroupState;
 
 impl Replica {
@@ -43,8 +43,8 @@ impl Replica {
     fn apply_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) -> bool {
         let applied = self.applied_index();
         assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
-        let waiting = self.resolve(core, entry.term, entry.index);
-        self.publisher.prepare(&mut self.machine, &core.broker, Some(entry.term));
+        let waiting = self.take_entry_waiters(core, entry.term, entry.index);
+        self.publisher.set_event_recording(&mut self.machine, &core.broker, Some(entry.term));
         match entry.kind {
             EntryKind::Command => {
                 if !self.apply_commands(core, entry, waiting) {
@@ -54,7 +54,7 @@ impl Replica {
             EntryKind::Noop | EntryKind::Configuration => {
                 let own = is_planted(PlantedBug::OwnTime);
                 let timestamp = if own { core.config.clock(now) } else { entry.timestamp };
-                apply_empty(&mut self.machine, entry.index, entry.term, timestamp);
+                apply_empty_entry(&mut self.machine, entry.index, entry.term, timestamp);
             }
         }
         self.maybe_record_hash(entry.index);

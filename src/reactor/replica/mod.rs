@@ -164,14 +164,14 @@ impl Replica {
         };
         MemoryUsage {
             state,
-            data: data.bytes,
+            data_bytes: data.bytes,
             evictable,
             pending_removal,
             reserved: self.memory.reservations.bytes.saturating_sub(state),
             entry_bytes: self.raft.entries_bytes() as u64,
             command_bytes: (self.requests.command_bytes() + self.control_queue.bytes()) as u64,
             read_bytes: self.requests.reads.bytes() as u64,
-            incoming: self.download.bytes(),
+            incoming_snapshot: self.download.bytes(),
         }
     }
 

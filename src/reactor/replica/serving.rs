@@ -24,7 +24,12 @@ impl Replica {
 
     /// Removes and returns the requests that await the entry at this term and index. Requests whose own entry was
     /// overwritten are answered `Superseded`.
-    pub(crate) fn resolve(&mut self, core: &mut Core, term: Term, index: Index) -> Vec<Waiter> {
+    pub(crate) fn take_entry_waiters(
+        &mut self,
+        core: &mut Core,
+        term: Term,
+        index: Index,
+    ) -> Vec<Waiter> {
         let mut waiting = Vec::new();
         while let Some(awaited) = self.requests.proposed.take_upto(index) {
             let same_term = awaited.term == term || is_planted(PlantedBug::SettledByIndex);

@@ -30,7 +30,7 @@ impl Replica {
     }
 
     /// Whether the replica leads and is not quarantined, so that decisions may be based on its state.
-    pub(crate) fn may_decide(&self) -> bool {
+    pub(crate) fn is_trusted_leader(&self) -> bool {
         self.is_leader() && !self.is_quarantined()
     }
 

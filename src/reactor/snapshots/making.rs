@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::state::current_entry::apply_empty;
+use crate::state::current_entry::apply_empty_entry;
 use crate::state::master::MasterState;
 use crate::state::movement::orders::ApplyTarget;
 use crate::state::movement::state::GroupState;
@@ -117,13 +117,19 @@ impl Core {
                 replica.record_durable_snapshot(lane_positions);
                 replica.report_compacted(now, meta);
             }
-            WritePurpose::Install(install) => self.install(*install, meta, replica, now),
+            WritePurpose::Install(install) => self.install_snapshot(*install, meta, replica, now),
         }
     }
 
     /// Replaces a replica's state with a received one, unless the replica has caught up in another
     /// way meanwhile.
-    fn install(&mut self, install: Install, meta: SnapshotMeta, replica: &mut Replica, now: Time) {
+    fn install_snapshot(
+        &mut self,
+        install: Install,
+        meta: SnapshotMeta,
+        replica: &mut Replica,
+        now: Time,
+    ) {
         let wanted = replica.raft.wants_snapshot(meta.index);
         if !wanted && replica.wants_snapshot(meta.index) {
             return replica.store_repair_snapshot(meta, install);
@@ -187,7 +193,7 @@ impl Replica {
                     core.outbox.apply_to_completion(hosted, entry, context);
                 }
                 EntryKind::Noop | EntryKind::Configuration => {
-                    apply_empty(&mut machine, entry.index, entry.term, entry.timestamp);
+                    apply_empty_entry(&mut machine, entry.index, entry.term, entry.timestamp);
                 }
             }
         }

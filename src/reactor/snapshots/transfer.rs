@@ -25,7 +25,7 @@ use crate::messages::chunk::{Chunk, ChunkAck};
 use crate::replica::Replica;
 use crate::state::snapshots::Install;
 use crate::state::snapshots::receiving::{ChunkResult, Sender, SnapshotReceiver};
-use crate::state::snapshots::sendings::{HeldBytesMax, Progress};
+use crate::state::snapshots::sendings::{HeldBytesMax, TransferProgress};
 use crate::state::snapshots::stream::PIECE_BYTES;
 
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
@@ -81,8 +81,8 @@ impl Replica {
     ) {
         match core.snapshots.outgoing.handle_ack(now, (self.group, from), ack) {
             // The follower's Raft reports when the snapshot is installed.
-            Progress::Continues | Progress::Finished => {}
-            Progress::Failed => self.step(now, raft::Input::SnapshotFailed { to: from }),
+            TransferProgress::Continues | TransferProgress::Finished => {}
+            TransferProgress::Failed => self.step(now, raft::Input::SnapshotFailed { to: from }),
         }
     }
 
@@ -90,7 +90,9 @@ impl Replica {
     /// no more.
     pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
         let term = self.raft.term();
-        core.snapshots.outgoing.end_other_terms(self.group, self.may_decide().then_some(term));
+        core.snapshots
+            .outgoing
+            .end_other_terms(self.group, self.is_trusted_leader().then_some(term));
         if let Some(receiving) = self.download.receiver.take_if(|it| it.sender.term != term) {
             receiving.discard(&mut core.garbage);
         }
@@ -125,8 +127,8 @@ impl Replica {
         let covers = (chunk.index, chunk.term);
         let new_receiver = || Box::new(SnapshotReceiver::new(sender, covers));
         let receiving = self.download.receiver.get_or_insert_with(new_receiver);
-        let others =
-            core.usage.incoming - self.last_usage.incoming + core.other_cores_received_bytes();
+        let others = core.usage.incoming_snapshot - self.last_usage.incoming_snapshot
+            + core.other_cores_received_bytes();
         let bytes_max = core.config.memory_max.saturating_add(RECEIVE_SLACK_BYTES);
         match receiving.accept_chunk(chunk, bytes_max.saturating_sub(others)) {
             ChunkResult::Queued if core.snapshots.restore_queue.contains(&self.group) => {}
@@ -144,7 +146,7 @@ impl Replica {
     /// Discards the present state's keys if the node cannot hold them beside the received ones. The
     /// disk still has them, and the replica is quarantined until the new state is installed.
     fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
-        let received = core.usage.incoming + core.other_cores_received_bytes();
+        let received = core.usage.incoming_snapshot + core.other_cores_received_bytes();
         let is_tight = core.node_usage() + received > core.footprint_max().max(DISCARD_BYTES_MIN);
         if is_tight
             && self.machine.key_count() > 0
@@ -238,7 +240,7 @@ impl Replica {
 
     /// Sends the state to a quarantined member that has asked for it.
     pub(crate) fn handle_state_request(&mut self, core: &mut Core, from: NodeId, now: Time) {
-        if self.may_decide() && self.raft.configuration().is_member(from) {
+        if self.is_trusted_leader() && self.raft.configuration().is_member(from) {
             self.send_snapshot(core, from, now);
         }
     }

@@ -113,7 +113,12 @@ pub(crate) fn command_position() -> Option<u32> {
 }
 
 /// Applies an entry without commands. Its timestamp still expires keys.
-pub(crate) fn apply_empty(machine: &mut Machine, index: Index, term: Term, timestamp: WallTime) {
+pub(crate) fn apply_empty_entry(
+    machine: &mut Machine,
+    index: Index,
+    term: Term,
+    timestamp: WallTime,
+) {
     let id = EntryId { group: machine.group(), index, timestamp };
     let _entered = ApplyGuard::new(id, &Bytes::new(), None);
     machine.begin_entry(index, term, timestamp);

@@ -45,7 +45,7 @@ impl ClockTimers {
             let replica = &host.replicas[i];
             let has_dates = replica.machine.rules().has_dates();
             if !has_dates
-                || !replica.may_decide()
+                || !replica.is_trusted_leader()
                 || !replica.is_hosted()
                 || replica.lanes.is_stateless()
             {

@@ -72,7 +72,7 @@ impl ClockTimers {
 impl Replica {
     /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
-        if !self.may_decide() || !self.slots.has_begun() {
+        if !self.is_trusted_leader() || !self.slots.has_begun() {
             (self.time.expirer.proposed_index, self.time.expirer.is_awaited) = (Index::ZERO, false);
             return None;
         }

@@ -65,7 +65,7 @@ pub struct Reactor {
     clock_timers: ClockTimers,
     hash_checks: HashCheckSchedule,
     backups: Backups,
-    images: CowImageLimiter,
+    image_limiter: CowImageLimiter,
     movement: Movement,
     placement: Placement,
     users: Users,
@@ -188,7 +188,12 @@ impl Reactor {
         self.handovers.watch_disk(&mut self.host.core, now);
         self.backups.pin_images(&mut self.host);
         self.usage_tracker.measure_skipped(&self.host);
-        self.images.enforce_budget(&mut self.host, &mut self.movement, &mut self.backups, now);
+        self.image_limiter.enforce_budget(
+            &mut self.host,
+            &mut self.movement,
+            &mut self.backups,
+            now,
+        );
         self.movement.reclaim_memory(&mut self.host, now);
         expire_read_copies(&mut self.host, now);
         finish_memory_turn(&mut self.host.core, now);
@@ -207,7 +212,11 @@ impl Reactor {
         core.snapshots.outgoing.send(now, &mut core.peers);
         core.peers.drain_into(effects);
         for send in &effects.peer_sends {
-            core.peers.bulk.record(now, send.bytes.len() as u64, core.config.election_timeout);
+            core.peers.large_batches.record(
+                now,
+                send.bytes.len() as u64,
+                core.config.election_timeout,
+            );
         }
         core.outbox.replies.drain(core.broker.undelivered_batches(now), effects);
         effects.core_sends.append(&mut core.mesh_sends);
@@ -235,7 +244,7 @@ impl Reactor {
             self.movement.deadline(),
             self.backups.deadline(),
             self.host.core.memory.deadline(),
-            self.images.deadline(),
+            self.image_limiter.deadline(),
             self.host.core.broker.deadline(),
         ];
         deadlines.into_iter().flatten().fold(self.handovers.deadline(), Time::min)
@@ -268,7 +277,7 @@ impl Reactor {
             hash_checks: HashCheckSchedule::default(),
             movement: Movement::new(seed),
             backups: Backups::default(),
-            images: CowImageLimiter::default(),
+            image_limiter: CowImageLimiter::default(),
             first_start: FirstStart::new(now),
             placement: Placement::default(),
             users: Users::default(),
@@ -291,7 +300,8 @@ impl Reactor {
             // Timers are rearmed lazily when they fire, because every heartbeat postpones most deadlines.
             if self.host.replicas[i].raft.deadline() <= now {
                 let Host { core, replicas, .. } = &mut self.host;
-                let grace = core.peers.bulk.grace_period(now, core.config.election_timeout);
+                let grace =
+                    core.peers.large_batches.grace_period(now, core.config.election_timeout);
                 replicas[i].raft.allow_silence(grace);
                 self.host.step_raft(now, i, raft::Input::Tick);
                 let next = self.host.replicas[i].raft.deadline();

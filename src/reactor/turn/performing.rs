@@ -36,7 +36,7 @@ impl Replica {
         {
             self.apply_committed(core, now);
         }
-        if self.may_decide() {
+        if self.is_trusted_leader() {
             self.publisher.record_leadership(self.raft.term());
         }
         let events = self.machine.take_events();

@@ -30,7 +30,10 @@ impl Reactor {
     /// Returns the approximate bytes of the core's states, log entries, incoming snapshots and copy-on-write images.
     pub const fn held_bytes(&self) -> u64 {
         let core = &self.host.core;
-        core.usage.state + core.usage.entry_bytes + core.usage.incoming + core.memory.image_bytes
+        core.usage.state
+            + core.usage.entry_bytes
+            + core.usage.incoming_snapshot
+            + core.memory.image_bytes
     }
 
     /// Returns the last durable log batch with data, to which the driver advances `wal::EndMark`.
@@ -118,7 +121,7 @@ impl Reactor {
             under_way_max: self.host.core.config.in_flight_bytes_max(),
             snapshots_frozen_bytes: self.host.core.snapshots.frozen_bytes(),
             images_bytes: self.host.core.memory.image_bytes,
-            snapshots_received_bytes: self.host.core.usage.incoming,
+            snapshots_received_bytes: self.host.core.usage.incoming_snapshot,
             unreclaimed_keys: self.movement.unreclaimed_keys(&self.host),
             snapshots: self.host.core.snapshots.finished_count(),
             makes_snapshot: self.host.core.snapshots.is_writing_any(),
@@ -174,7 +177,7 @@ impl Reactor {
             state_bytes: core.usage.state,
             reserved_bytes: core.usage.reserved,
             image_bytes: core.memory.image_bytes,
-            incoming_snapshot_bytes: core.usage.incoming,
+            incoming_snapshot_bytes: core.usage.incoming_snapshot,
             overcommit_max: core.config.overcommit_bytes_max(),
         }
     }

@@ -117,8 +117,11 @@ impl AccessControl {
         }
         // Blocking commands wait longer and get another error, because workers exit on `CLUSTERDOWN`.
         let blocks = called.has(Flags::BLOCKING) && state.multi.queued.is_none();
-        let (timeout, error) =
-            if blocks { (OUTAGE_WAIT_MAX, NO_MAJORITY) } else { (cx.settings.timeout, STALE_ACL) };
+        let (timeout, error) = if blocks {
+            (OUTAGE_WAIT_MAX, NO_MAJORITY)
+        } else {
+            (cx.settings.command_timeout, STALE_ACL)
+        };
         if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < timeout {
             return Err(cx.postpone_briefly(state));
         }
@@ -188,7 +191,7 @@ fn acl_log_context(state: &Connection) -> &'static str {
 
 pub(crate) fn audit_command(state: &Connection, called: &'static Command, args: Args<'_>) {
     let is_logged = match called.id {
-        Id::ACL_LOG => args.is(2, "reset"),
+        Id::ACL_LOG => args.is_word(2, "reset"),
         Id::FLUSHALL | Id::FLUSHDB => true,
         _ => called.has(Flags::ADMIN) && !called.has(Flags::UNAUDITED),
     };

@@ -54,7 +54,7 @@ impl NativeClient {
 
     /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
     pub fn refresh(&self, guard: &Acl) -> Option<Self> {
-        Some(Self::new(guard, guard.refresh(&self.login)?, self.address))
+        Some(Self::new(guard, guard.refresh_login(&self.login)?, self.address))
     }
 
     /// Whether [`authorize`](Self::authorize) would pass every frame.

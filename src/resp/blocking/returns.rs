@@ -46,7 +46,10 @@ impl PopDelivery {
             NextAction::SendStep => self.submit_push_back(cx, it),
             NextAction::Retry if cx.now.since(it.started_at) < PUSH_BACK_TIMEOUT => {
                 let due = cx.now + RETRY_BACKOFF.after_failing(cx.now.since(it.started_at));
-                self.retries.insert(self.retries.partition_point(|(at, _)| *at <= due), (due, it));
+                self.push_back_retries.insert(
+                    self.push_back_retries.partition_point(|(at, _)| *at <= due),
+                    (due, it),
+                );
             }
             NextAction::Done => {}
             NextAction::Retry | NextAction::Failed => tracing::warn!(
@@ -59,7 +62,7 @@ impl PopDelivery {
 
     /// Retries the rejected steps whose backoff has elapsed.
     pub(crate) fn retry_push_backs(&mut self, cx: &mut Context) {
-        while let Some((_, it)) = self.retries.pop_front_if(|(at, _)| *at <= cx.now) {
+        while let Some((_, it)) = self.push_back_retries.pop_front_if(|(at, _)| *at <= cx.now) {
             self.submit_push_back(cx, it);
         }
     }

@@ -17,13 +17,13 @@ pub(crate) struct PopDelivery {
     /// The push-backs of popped elements that have a step in flight, by the step's ticket.
     pub(crate) push_backs: BTreeMap<usize, PushBack>,
     /// The push-backs whose step was rejected, each with its retry time, earliest first.
-    pub(super) retries: VecDeque<(Time, PushBack)>,
+    pub(super) push_back_retries: VecDeque<(Time, PushBack)>,
 }
 
 impl PopDelivery {
     /// Returns the next time at which a half-closed client's reply is completed, or restoring popped elements is retried.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let repeat = self.retries.front().map(|rest| rest.0);
+        let repeat = self.push_back_retries.front().map(|rest| rest.0);
         self.half_close_probes.front().map(|probe| probe.0).into_iter().chain(repeat).min()
     }
 }

@@ -21,7 +21,7 @@ use super::handover::release_wait_record;
 use super::state::{PopDelivery, PushBack};
 use crate::connection::{
     BlockedCommand, Cancel, Connection, GroupWait, MultiWait, OUTAGE_WAIT_MAX, Pending, PopReply,
-    ReplyMode, SHORT_COMMAND_MAX, Shape, TIMED_OUT, WaitStep,
+    ReplyMode, SHORT_COMMAND_MAX, Shape, TIMEOUT_REPLY, WaitStep,
 };
 use crate::context::Context;
 use crate::plan::AccessMode;
@@ -140,7 +140,7 @@ impl PopDelivery {
             return cx.connections.put_back(state);
         }
         if blocked.is_queue_join_rejected(&progress) {
-            progress = WaitStep::Replied { reply: TIMED_OUT.to_vec().into(), is_saved: false };
+            progress = WaitStep::Replied { reply: TIMEOUT_REPLY.to_vec().into(), is_saved: false };
         }
         if let WaitStep::Replied { reply, is_saved: is_kept } = &progress
             && let Some(request) = blocked.takeover_request(reply)
@@ -235,7 +235,7 @@ impl PopDelivery {
         if state.input.has_ended && popped.is_recorded {
             return self.abort_wait(cx, state, pending, popped);
         }
-        let is_nothing = *popped.reply == *TIMED_OUT;
+        let is_nothing = *popped.reply == *TIMEOUT_REPLY;
         // If an attempt at a cross-group pop finds its element gone, the command continues to wait.
         let looks_on = is_nothing && state.prefetch.is_some();
         if let Some(prefetch) = &mut state.prefetch {
@@ -319,7 +319,7 @@ impl PopDelivery {
             let Some(blocked) = &state.blocking.in_group else { return false };
             let waited = cx.now.since(wait_start(cx, blocked));
             let beyond = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
-            state.input.has_ended && waited > cx.settings.timeout
+            state.input.has_ended && waited > cx.settings.command_timeout
                 || beyond.0 > 0 && blocked.wait.timeout().is_some_and(|timeout| beyond > timeout)
         };
         let overdue: Vec<_> = cx.connections.iter().filter(is_overdue).map(|it| it.id).collect();

@@ -17,7 +17,7 @@ const DEFAULT_COUNT: i64 = 10;
 
 pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     args.check_max_count(3)?;
-    if args.is(2, "reset") {
+    if args.is_word(2, "reset") {
         return Ok(gateway.broadcast(state, CoreQuery::ResetAclLog));
     }
     let count = if args.len() == 3 { args.integer(2)? } else { DEFAULT_COUNT };
@@ -31,7 +31,7 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
                 entries.extend(own);
             }
         }
-        entries.cold_sort_by_key(|entry| Reverse(entry.updated));
+        entries.cold_sort_by_key(|entry| Reverse(entry.updated_at));
         entries.truncate(usize::try_from(count).unwrap_or(0).min(kept));
         writer.list(&entries, |entry, writer| describe_refusal(cx, entry, writer));
     }))
@@ -45,11 +45,11 @@ fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
     writer.text_field("context", event.context);
     writer.text_field("object", &event.object);
     writer.text_field("username", &event.user);
-    let age = cx.now.since(entry.updated).0 / 1_000;
+    let age = cx.now.since(entry.updated_at).0 / 1_000;
     writer.field("age-seconds").double(&format!("{}.{:03}", age / 1_000, age % 1_000));
     writer.text_field("client-info", &entry.client);
     let date = |time: Time| ((cx.settings.wall_offset + time.0) / 1_000).cast_signed();
     writer.field("entry-id").integer(entry.id.cast_signed());
-    writer.field("timestamp-created").integer(date(entry.created));
-    writer.field("timestamp-last-updated").integer(date(entry.updated));
+    writer.field("timestamp-created").integer(date(entry.created_at));
+    writer.field("timestamp-last-updated").integer(date(entry.updated_at));
 }

@@ -30,9 +30,9 @@ pub(super) fn set_name(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
 }
 
 pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let text = if args.is(2, "lib-name") {
+    let text = if args.is_word(2, "lib-name") {
         &mut state.client.library
-    } else if args.is(2, "lib-ver") {
+    } else if args.is_word(2, "lib-ver") {
         &mut state.client.library_version
     } else {
         return Err(format!("ERR Unrecognized option '{}'", args.text(2)).into());
@@ -43,12 +43,16 @@ pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
 
 /// `CLIENT CAPA`. As in Valkey, unknown capabilities are ignored.
 pub(super) fn capa(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    state.client.supports_redirect |= (2..args.len()).any(|at| args.is(at, "redirect"));
+    state.client.supports_redirect |= (2..args.len()).any(|at| args.is_word(at, "redirect"));
     state.reply_ok()
 }
 
 pub(super) fn parse_on_off(args: Args<'_>) -> Result<bool, &'static str> {
-    if args.is(2, "on") || args.is(2, "off") { Ok(args.is(2, "on")) } else { Err(SYNTAX_ERROR) }
+    if args.is_word(2, "on") || args.is_word(2, "off") {
+        Ok(args.is_word(2, "on"))
+    } else {
+        Err(SYNTAX_ERROR)
+    }
 }
 
 /// `CLIENT NO-EVICT`. No client is evicted here, so the flag only shows in `CLIENT LIST`.
@@ -63,7 +67,7 @@ pub(super) fn no_touch(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
 }
 
 pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    if args.is(2, "skip") {
+    if args.is_word(2, "skip") {
         state.replies.skips_next = state.replies.mode != ReplyMode::Off;
         return Ok(Verdict::Done);
     }
@@ -73,8 +77,8 @@ pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> 
 
 pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     args.check_max_count(4)?;
-    let writes_only = args.is(3, "write");
-    if args.len() == 4 && !writes_only && !args.is(3, "all") {
+    let writes_only = args.is_word(3, "write");
+    if args.len() == 4 && !writes_only && !args.is_word(3, "all") {
         return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
     }
     let until = gateway.cx.now + parse_timeout(args.at(2))?;

@@ -11,7 +11,7 @@ use crate::connection::{Cancel, Connection, Filter};
 use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict};
-use crate::pubsub::Format;
+use crate::pubsub::ReplyFormat;
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let text = state.client_list_line(gateway.cx.now);
@@ -19,16 +19,20 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 }
 
 /// `CLIENT LIST`, `KILL` and `UNBLOCK`. `UNBLOCK` does not release a client that `CLIENT PAUSE` holds back.
-pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+pub(super) fn run_client_query(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Handled {
     let question = parse_query(args, state.client.id, gateway.acl.acl().users())?;
     let (format, is_wide) = match &question {
-        CoreQuery::ListClients(_) => (Format::ClientList, true),
+        CoreQuery::ListClients(_) => (ReplyFormat::ClientList, true),
         // A `KILL` that names no particular client stays on this node, which the operator may mean to drain.
         CoreQuery::Kill(filter) if args.len() == 3 => {
-            (Format::ClientKill, filter.has_id_or_address())
+            (ReplyFormat::ClientKill, filter.has_id_or_address())
         }
-        CoreQuery::Kill(filter) => (Format::Count, filter.has_id_or_address()),
-        _ => (Format::Count, true),
+        CoreQuery::Kill(filter) => (ReplyFormat::Count, filter.has_id_or_address()),
+        _ => (ReplyFormat::Count, true),
     };
     let cx = &gateway.cx;
     if is_wide
@@ -51,20 +55,20 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 }
 
 fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, String> {
-    if args.is(1, "list") {
+    if args.is_word(1, "list") {
         return Filter::parse(args, me, users).map(CoreQuery::ListClients);
     }
-    if args.is(1, "kill") && args.len() == 3 {
+    if args.is_word(1, "kill") && args.len() == 3 {
         return Ok(CoreQuery::Kill(Filter::from_address(&args.text(2))));
     }
-    if args.is(1, "kill") {
+    if args.is_word(1, "kill") {
         return Filter::parse(args, me, users).map(CoreQuery::Kill);
     }
     args.check_max_count(4)?;
-    if args.len() == 4 && !args.is(3, "timeout") && !args.is(3, "error") {
+    if args.len() == 4 && !args.is_word(3, "timeout") && !args.is_word(3, "error") {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned());
     }
-    let ending = if args.is(3, "error") { Cancel::Error } else { Cancel::Timeout };
+    let ending = if args.is_word(3, "error") { Cancel::Error } else { Cancel::Timeout };
     Ok(CoreQuery::Unblock(args.integer(2)?.cast_unsigned(), ending))
 }
 

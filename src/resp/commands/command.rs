@@ -134,7 +134,8 @@ fn write_docs(all: &[&Command], writer: &mut Writer<'_>) {
 
 pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let all = Command::all_with_subcommands();
-    let is_filtered_by = |what| args.len() == 5 && args.is(2, "filterby") && args.is(3, what);
+    let is_filtered_by =
+        |what| args.len() == 5 && args.is_word(2, "filterby") && args.is_word(3, what);
     let wanted: Vec<&Command> = if args.len() == 2 {
         all.collect()
     } else if is_filtered_by("module") {

@@ -14,7 +14,7 @@ use super::config_table::{Changes, Setting, by_name, settings, unusable_settings
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
-use crate::node::{Assignment, LOG_LEVELS, Listener, Parameter, Stamp};
+use crate::node::{ChangeStamp, LOG_LEVELS, Listener, Parameter, ParameterChange};
 use crate::protocol::{Args, Handled, SYNTAX_ERROR, WriteFields, patterns};
 use crate::pubsub::parse_event_classes;
 
@@ -37,7 +37,7 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if !args.len().is_multiple_of(2) {
         return Err(SYNTAX_ERROR.into());
     }
-    let password = (2..args.len()).step_by(2).find(|&at| args.is(at, "requirepass"));
+    let password = (2..args.len()).step_by(2).find(|&at| args.is_word(at, "requirepass"));
     let is_open = gateway.acl.acl().users().default_user().needs_no_password();
     if password.is_some_and(|at| !is_open || !args.at(at + 1).is_empty()) {
         return set_password(gateway, state, args);
@@ -98,13 +98,13 @@ fn set_without_storing(
 
 fn set_query(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_local: bool) -> CoreQuery {
     let stamp = new_change_stamp(gateway);
-    let assign = |(parameter, value)| Assignment { parameter, value, stamp, is_local };
+    let assign = |(parameter, value)| ParameterChange { parameter, value, stamp, is_local };
     CoreQuery::SetConfig(parameters.into_iter().map(assign).collect())
 }
 
 /// Returns the timestamp for a setting that changes now. It is always later than that of the startup values.
-fn new_change_stamp(gateway: &Gateway) -> Stamp {
-    Stamp(gateway.cx.now.max(Time(1)), gateway.cx.settings.core)
+fn new_change_stamp(gateway: &Gateway) -> ChangeStamp {
+    ChangeStamp(gateway.cx.now.max(Time(1)), gateway.cx.settings.core)
 }
 
 /// `CONFIG SET requirepass`, which sets the default user's only password.
@@ -121,7 +121,7 @@ fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -
 fn parse_changes(gateway: &Gateway, listener: Listener, args: Args<'_>) -> Result<Changes, String> {
     let mut found = Vec::new();
     for at in (2..args.len()).step_by(2) {
-        let known = by_name().find(|(name, _)| args.is(at, name));
+        let known = by_name().find(|(name, _)| args.is_word(at, name));
         let (name, setting) = known.ok_or_else(|| {
             format!(
                 "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
@@ -144,7 +144,11 @@ fn parse_changes(gateway: &Gateway, listener: Listener, args: Args<'_>) -> Resul
 }
 
 /// `CONFIG REWRITE` stores the values that were set on this node, but not inherited ones, which may be stale.
-pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
+pub(super) fn config_rewrite(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    _: Args<'_>,
+) -> Handled {
     let Changes { mut parameters, mut cluster_settings } = Changes::default();
     for setting @ (name, kind) in settings().filter(|(_, kind)| kind.is_set_locally(gateway)) {
         let value = value_of(gateway, state.client.listener, setting);
@@ -175,7 +179,12 @@ pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &Clust
     for (name, kind) in settings() {
         let text = usable.get(name).filter(|&text| before.get(name) != Some(text));
         for (parameter, value) in text.and_then(|it| kind.parameters(it).ok()).unwrap_or_default() {
-            gateway.cx.change_parameter(Assignment { parameter, value, stamp, is_local: false });
+            gateway.cx.change_parameter(ParameterChange {
+                parameter,
+                value,
+                stamp,
+                is_local: false,
+            });
         }
     }
     let events = &mut gateway.pubsub.notifications;

@@ -12,7 +12,7 @@ use super::script_kill::{BUSY_THRESHOLD, BUSY_THRESHOLD_MS};
 use super::sentinel::DEFAULT_MASTER_NAME;
 use crate::gateway::Gateway;
 use crate::node::{
-    BULK_LEN_MAX, Class, LOG_LEVELS, Listener, MASTER_NAMES_SETTING, NO_PASSWORD_SETTING,
+    BULK_LEN_MAX, ClientClass, LOG_LEVELS, Listener, MASTER_NAMES_SETTING, NO_PASSWORD_SETTING,
     Parameter, QUERY_BUFFER_MAX, REPLICA_ROLE_SETTING, SIZE_LIMIT_MIN,
 };
 use crate::pubsub::{event_letters, format_event_classes, parse_event_classes};
@@ -216,7 +216,7 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
         Node(parameter, Choice(choices)) => choices[parameters.get_usize(*parameter)].to_owned(),
         Node(parameter, _) => parameters.get(*parameter).to_string(),
         OutputLimits => {
-            let classes = Class::ALL.map(|class| {
+            let classes = ClientClass::ALL.map(|class| {
                 let [hard, soft, seconds] = class.limits().map(|limit| parameters.get(limit));
                 format!("{} {hard} {soft} {seconds}", class.name())
             });
@@ -241,7 +241,7 @@ impl SettingKind {
         let is_own = |parameter| gateway.cx.stats.parameters.is_local(parameter);
         match self {
             Node(parameter, _) => is_own(*parameter),
-            OutputLimits => Class::ALL.into_iter().flat_map(Class::limits).any(is_own),
+            OutputLimits => ClientClass::ALL.into_iter().flat_map(ClientClass::limits).any(is_own),
             _ => false,
         }
     }
@@ -363,9 +363,9 @@ fn parse_limits(text: &str) -> Result<Vec<(Parameter, i64)>, &'static str> {
     let mut changes = Vec::new();
     for limits in words.chunks(4) {
         let class = match limits[0].to_ascii_lowercase().as_str() {
-            "normal" => Class::Normal,
-            "slave" | "replica" => Class::Replica,
-            "pubsub" => Class::PubSub,
+            "normal" => ClientClass::Normal,
+            "slave" | "replica" => ClientClass::Replica,
+            "pubsub" => ClientClass::PubSub,
             _ => return Err("Invalid client class specified in buffer limit configuration."),
         };
         let seconds = limits[3].parse().ok().filter(|&seconds: &i64| seconds >= 0);
@@ -458,7 +458,10 @@ mod tests {
         );
         let changes = parse_limits("normal 1mb 512kb 9").expect("three limits");
         let expected = [1 << 20, 512 << 10, 9];
-        assert_eq!(changes, Class::Normal.limits().into_iter().zip(expected).collect::<Vec<_>>());
+        assert_eq!(
+            changes,
+            ClientClass::Normal.limits().into_iter().zip(expected).collect::<Vec<_>>()
+        );
         assert!(parse_limits("normal 1mb 1mb").is_err() && parse_limits("nobody 1 1 1").is_err());
     }
 }

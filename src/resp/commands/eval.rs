@@ -33,7 +33,7 @@ pub(crate) struct Script {
     pub(crate) source: Option<Rc<ScriptSource>>,
 }
 
-pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+pub(super) fn run_script(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.command().container();
     let script = write_script_call(gateway, state, state.modes.database, command, args)?;
     let (way, now) = (script.access_mode, gateway.cx.now);

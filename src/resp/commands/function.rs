@@ -17,7 +17,7 @@ use crate::gateway::Gateway;
 use crate::protocol::{
     Args, EarlyExit, Failure, Refusal, Verdict, WriteFields, patterns, too_many_arguments,
 };
-use crate::routing::{READ, WRITE};
+use crate::routing::{READ_COMMAND, WRITE_COMMAND};
 use crate::scripts::{KnownLibraries, Libraries, LoadedLibrary, Program};
 
 pub(super) fn function_by_name(
@@ -42,7 +42,7 @@ fn current_libraries(
     let outcome = if state.prefetch.is_none() && known.are_current {
         Ok(None)
     } else {
-        let words = [READ, b"LIBRARIES", &known.libraries.version_tag];
+        let words = [READ_COMMAND, b"LIBRARIES", &known.libraries.version_tag];
         gateway.router.fetch_from_registry(&mut gateway.cx, state, &words)
     };
     match outcome {
@@ -109,15 +109,16 @@ fn store_libraries(
     } else {
         policy
     };
-    let words =
-        [WRITE, how, policy.as_bytes()].into_iter().chain(libraries.iter().map(Vec::as_slice));
+    let words = [WRITE_COMMAND, how, policy.as_bytes()]
+        .into_iter()
+        .chain(libraries.iter().map(Vec::as_slice));
     state.libraries = None;
     gateway.router.pass_to_registry(&mut gateway.cx, state, &words.collect::<Vec<_>>())
 }
 
 pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let last = args.len() - 1;
-    if let Some(at) = (2..last).find(|&at| !args.is(at, "replace")) {
+    if let Some(at) = (2..last).find(|&at| !args.is_word(at, "replace")) {
         return state.fail(&format!("ERR Unknown option given: {}", args.text(at)));
     }
     let policy = if last > 2 { "REPLACE" } else { "APPEND" };
@@ -128,8 +129,9 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
     if args.len() > 4 {
         return state.fail(&too_many_arguments(args));
     }
-    let policy =
-        ["APPEND", "FLUSH", "REPLACE"].into_iter().find(|it| args.len() == 3 || args.is(3, it));
+    let policy = ["APPEND", "FLUSH", "REPLACE"]
+        .into_iter()
+        .find(|it| args.len() == 3 || args.is_word(3, it));
     let error = match (policy, payload::read_functions(args.at(2))) {
         (Some(policy), Ok(sources)) => {
             return store_libraries(gateway, state, b"RESTORE", policy, &sources);
@@ -145,14 +147,14 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
     let how: &[u8] = if client_sends_to_all(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
-    gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, how, args.at(2)])
+    gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE_COMMAND, how, args.at(2)])
 }
 
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 3 {
         return state.fail(&too_many_arguments(args));
     }
-    if args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
+    if args.len() == 3 && !args.is_word(2, "sync") && !args.is_word(2, "async") {
         return state.fail("ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
     }
     // Without libraries, a flush needs no write, and so works under any cluster version.
@@ -186,7 +188,11 @@ pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     })
 }
 
-pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn function_list(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Verdict {
     let (mut words, mut pattern, mut with_code) = (args.iter_from(2), None, false);
     while let Some(word) = words.next() {
         if word.eq_ignore_ascii_case(b"withcode") && !with_code {

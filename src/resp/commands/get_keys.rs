@@ -90,7 +90,7 @@ fn leading_integer(text: &[u8]) -> Option<usize> {
 
 /// Returns the position after the first occurrence of `word`, searching from `first`.
 fn find_after(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
-    (first + 1..args.len()).find(|&at| args.is(at - 1, word))
+    (first + 1..args.len()).find(|&at| args.is_word(at - 1, word))
 }
 
 /// Returns the positions of the keys: the first half, rounded down, of the arguments after `STREAMS`.
@@ -101,11 +101,11 @@ fn stream_keys(args: Args<'_>) -> Range<usize> {
 fn sort_destination(args: Args<'_>) -> Option<usize> {
     let (mut at, mut destination) = (2, None);
     while at + 1 < args.len() {
-        if args.is(at, "STORE") {
+        if args.is_word(at, "STORE") {
             destination = Some(at + 1);
         }
-        let has_text = ["BY", "GET", "STORE"].iter().any(|word| args.is(at, word));
-        at += if args.is(at, "LIMIT") { 3 } else { 1 + usize::from(has_text) };
+        let has_text = ["BY", "GET", "STORE"].iter().any(|word| args.is_word(at, word));
+        at += if args.is_word(at, "LIMIT") { 3 } else { 1 + usize::from(has_text) };
     }
     destination
 }

@@ -82,7 +82,9 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         Id::CLIENT_GETREDIR => Exclusive(&tracking::get_redirection),
         Id::CLIENT_ID => Exclusive(&client::id),
         Id::CLIENT_INFO => Exclusive(&client_list::info),
-        Id::CLIENT_KILL | Id::CLIENT_LIST | Id::CLIENT_UNBLOCK => Exclusive(&client_list::run),
+        Id::CLIENT_KILL | Id::CLIENT_LIST | Id::CLIENT_UNBLOCK => {
+            Exclusive(&client_list::run_client_query)
+        }
         Id::CLIENT_NO_EVICT => Exclusive(&client::no_evict),
         Id::CLIENT_NO_TOUCH => Exclusive(&client::no_touch),
         Id::CLIENT_PAUSE => Exclusive(&client::pause),
@@ -111,13 +113,13 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         Id::COMMAND_LIST => Exclusive(&command::list),
         Id::CONFIG_GET => Exclusive(&config::get),
         Id::CONFIG_RESETSTAT => Exclusive(&CoreQuery::ResetStatistics),
-        Id::CONFIG_REWRITE => Exclusive(&config::rewrite),
+        Id::CONFIG_REWRITE => Exclusive(&config::config_rewrite),
         Id::CONFIG_SET => Exclusive(&config::set),
         Id::DBSIZE => Immediate(&keyspace::db_size),
         Id::DISCARD => Immediate(&transaction::discard),
         Id::ECHO => Immediate(&connection::echo),
         Id::EVAL | Id::EVAL_RO | Id::EVALSHA | Id::EVALSHA_RO | Id::FCALL | Id::FCALL_RO => {
-            Immediate(&eval::run)
+            Immediate(&eval::run_script)
         }
         Id::EXEC => Immediate(&transaction::exec),
         Id::FLUSHALL | Id::FLUSHDB => Immediate(&keyspace::flush),
@@ -125,7 +127,7 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         Id::FUNCTION_DUMP => Exclusive(&function::dump),
         Id::FUNCTION_FLUSH => Exclusive(&function::flush),
         Id::FUNCTION_KILL | Id::SCRIPT_KILL => Exclusive(&script_kill::kill),
-        Id::FUNCTION_LIST => Exclusive(&function::list),
+        Id::FUNCTION_LIST => Exclusive(&function::function_list),
         Id::FUNCTION_LOAD => Exclusive(&function::load),
         Id::FUNCTION_RESTORE => Exclusive(&function::restore),
         Id::FUNCTION_STATS => Exclusive(&function::stats),
@@ -155,7 +157,7 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         | Id::PUBSUB_NUMPAT
         | Id::PUBSUB_NUMSUB
         | Id::PUBSUB_SHARDCHANNELS
-        | Id::PUBSUB_SHARDNUMSUB => Exclusive(&pubsub::query),
+        | Id::PUBSUB_SHARDNUMSUB => Exclusive(&pubsub::pubsub_query),
         Id::PUNSUBSCRIBE | Id::SUNSUBSCRIBE | Id::UNSUBSCRIBE => Exclusive(&pubsub::unsubscribe),
         Id::QUIT => Exclusive(&connection::quit),
         Id::RANDOMKEY => Immediate(&keyspace::random_key),

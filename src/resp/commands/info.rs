@@ -11,13 +11,13 @@ use crate::gateway::Gateway;
 use crate::node::{Listener, NodeStats, Parameter, REDIS_VERSION};
 use crate::node_wide::reported_master;
 use crate::protocol::{Args, Verdict};
-use crate::stats::{CommandCounters, Report};
+use crate::stats::{CommandCounters, StatsReport};
 
 #[derive(Clone, Copy)]
 struct InfoInputs<'a> {
     cx: &'a Context,
     /// The sum of all cores' reports.
-    report: &'a Report,
+    report: &'a StatsReport,
     /// The key counts of the groups that this node leads, or of all groups for a non-cluster client.
     key_counts: &'a NodeStats,
     /// The listener that the requesting client connected to.
@@ -32,7 +32,7 @@ type SectionWriter = fn(InfoInputs<'_>, &mut SectionText);
 const NON_DEFAULT_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
 const SECTIONS: &[(&str, SectionWriter)] = &[
-    ("Server", server),
+    ("Server", server_section),
     ("Clients", clients_section),
     ("Memory", memory_section),
     ("Persistence", persistence_section),
@@ -44,26 +44,27 @@ const SECTIONS: &[(&str, SectionWriter)] = &[
     ("Errorstats", error_stats),
     ("Latencystats", latency_stats),
     ("Cluster", cluster_section),
-    ("Keyspace", keyspace),
+    ("Keyspace", keyspace_section),
     ("Raft", raft_section),
 ];
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let is_named = |name: &str| (1..args.len()).any(|at| args.is(at, name));
+    let is_named = |name: &str| (1..args.len()).any(|at| args.is_word(at, name));
     let all = is_named("all") || is_named("everything");
     let default = args.len() == 1 || is_named("default");
     let is_shown =
         |name: &str| all || default && !NON_DEFAULT_SECTIONS.contains(&name) || is_named(name);
     let shown: Vec<_> = SECTIONS.iter().filter(|(name, _)| is_shown(name)).collect();
     let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
-    let is_sentinel = listener.redis_mode.proxies() && state.client.usage.is_for_sentinel();
+    let is_sentinel =
+        listener.redis_mode.proxies() && state.client.sentinel_usage.is_for_sentinel();
     let wants_all_keys = listener.redis_mode.proxies() && is_shown("Keyspace");
     let verdict = gateway.query_all_cores(state, CoreQuery::Stats, move |cx, parts, writer| {
         let all_keys = match parts.last() {
             Some(CoreReply::ClusterWide(answer)) => Some(sum_of_keys(answer)),
             _ => None,
         };
-        let report = Report { scripts, ..sum_reports(parts) };
+        let report = StatsReport { scripts, ..sum_reports(parts) };
         let key_counts = all_keys.as_ref().unwrap_or(&report.node_stats);
         let sections = shown.into_iter().map(|(name, write)| {
             let mut text = SectionText(format!("# {name}\r\n"));
@@ -91,7 +92,10 @@ impl SectionText {
     }
 }
 
-fn server(InfoInputs { cx, listener, is_sentinel, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn server_section(
+    InfoInputs { cx, listener, is_sentinel, .. }: InfoInputs<'_>,
+    text: &mut SectionText,
+) {
     // StackExchange.Redis accepts a Sentinel only if `redis_mode` is `sentinel`.
     let mode = if is_sentinel { "sentinel" } else { listener.redis_mode.name() };
     let settings = &cx.settings;
@@ -116,7 +120,7 @@ fn server(InfoInputs { cx, listener, is_sentinel, .. }: InfoInputs<'_>, text: &m
 }
 
 fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let ((query, replies), (watching, watched)) = (report.max_buffers, report.watches);
+    let ((query, replies), (watching, watched)) = (report.max_buffers, report.watch_counts);
     text.put("connected_clients", report.clients);
     text.put("cluster_connections", 0);
     text.put("maxclients", cx.stats.parameters.get_u64(Parameter::ClientsMax));
@@ -330,7 +334,10 @@ fn cluster_section(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut Secti
     text.put("cluster_enabled", u8::from(!listener.redis_mode.proxies()));
 }
 
-fn keyspace(InfoInputs { key_counts: figures, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn keyspace_section(
+    InfoInputs { key_counts: figures, .. }: InfoInputs<'_>,
+    text: &mut SectionText,
+) {
     let (mean, mut sizes) = (figures.ttl_sum_ms / figures.expiring_keys.max(1), figures.databases);
     sizes[0] = sizes.iter().fold((figures.keys, figures.expiring_keys), |rest, size| {
         (rest.0.saturating_sub(size.0), rest.1.saturating_sub(size.1))

@@ -40,7 +40,7 @@ struct ScanPage {
     /// The slot to continue with, or `SLOT_COUNT` at the end.
     next_slot: u16,
     /// `SCANSLOTS`: the cursor within `next_slot`. `COUNTSLOTS`: the number of keys.
-    number: i64,
+    cursor_or_count: i64,
     /// The number of keys or slots that are encoded in `items`.
     count: usize,
     items: SharedBytes,
@@ -50,13 +50,18 @@ impl ScanPage {
     fn read(reply: &SharedBytes) -> Result<Self, Failure> {
         use Token::{Array, Integer};
         let mut reader = Reader::new(reply);
-        let [Ok(Array(3)), Ok(Integer(next)), Ok(Integer(number)), Ok(Array(count))] =
+        let [Ok(Array(3)), Ok(Integer(next)), Ok(Integer(cursor_or_count)), Ok(Array(count))] =
             [(); 4].map(|()| reader.token())
         else {
             return Err(BAD_REPLY);
         };
         let items = reply.slice(reader.position()..reply.len());
-        Ok(Self { next_slot: u16::try_from(next).unwrap_or(SLOT_COUNT), number, count, items })
+        Ok(Self {
+            next_slot: u16::try_from(next).unwrap_or(SLOT_COUNT),
+            cursor_or_count,
+            count,
+            items,
+        })
     }
 
     /// The slots with keys that `COUNTSLOTS` has named.
@@ -95,7 +100,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     // A cursor that this server never returned may have any bits set.
     let place = (cursor >> CURSOR_SLOT_BITS & u64::from(u32::MAX)).cast_signed();
     let words: Vec<Vec<u8>> = args.iter_from(2).map(<[u8]>::to_vec).collect();
-    let count = (2..args.len()).find(|&at| args.is(at, "count"));
+    let count = (2..args.len()).find(|&at| args.is_word(at, "count"));
     let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
     let count_hint = Some(usize::try_from(count).unwrap_or(0));
     let job = Scan { options: words.clone(), count_hint, ..Scan::default() };
@@ -138,7 +143,8 @@ impl MultiStep for Scan {
         self.key_count += page.count;
         self.keys.push(page.items);
         let next = steps.first_served_slot(page.next_slot);
-        let cursor = if next.map(Slot::number) == Some(page.next_slot) { page.number } else { 0 };
+        let cursor =
+            if next.map(Slot::number) == Some(page.next_slot) { page.cursor_or_count } else { 0 };
         self.cursor = next.map_or(0, |next| cursor << CURSOR_SLOT_BITS | i64::from(next.number()));
         let needs_more = |wanted| self.key_count < wanted && self.call_count < SCAN_CALLS_MAX;
         if self.count_hint.is_none_or(needs_more) {
@@ -171,7 +177,7 @@ struct DbSize(i64);
 impl MultiStep for DbSize {
     fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
         let page = ScanPage::read(&outcome?)?;
-        self.0 += page.number;
+        self.0 += page.cursor_or_count;
         steps.count_keys_from(page.next_slot, 0);
         Ok(())
     }
@@ -252,7 +258,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return Verdict::Wait;
     }
     let is_plain =
-        args.len() == 1 || args.len() == 2 && (args.is(1, "async") || args.is(1, "sync"));
+        args.len() == 1 || args.len() == 2 && (args.is_word(1, "async") || args.is_word(1, "sync"));
     if !is_plain {
         return state.fail("ERR syntax error");
     }
@@ -334,5 +340,10 @@ fn read_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[
     let call = Scope::of(state.modes.database).around(call).into();
     let traits = Traits::READS | Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
     let command = state.command().container();
-    gateway.router.execute(&mut gateway.cx, state, command, Work::single(call, vec![slot], traits))
+    gateway.router.execute_work(
+        &mut gateway.cx,
+        state,
+        command,
+        Work::single(call, vec![slot], traits),
+    )
 }

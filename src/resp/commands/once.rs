@@ -29,7 +29,7 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     Ok(if plan.route == Route::Wait(WaitSite::Gateway) {
         router.advance_wait(cx, state, &BlockingCommand::parse_once(state, inner, args))
     } else {
-        router.begin(cx, state, command, Shape::Raw, plan, work)
+        router.begin_work(cx, state, command, Shape::Raw, plan, work)
     })
 }
 
@@ -96,5 +96,5 @@ pub(super) fn open_session(gateway: &mut Gateway, state: &mut Connection, _: Arg
     let slot = gateway.cx.keyless_call_slot(state.mode());
     let traits = Traits::KEYLESS | Traits::DIRECT;
     let work = Work::single(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
-    gateway.router.execute(&mut gateway.cx, state, command, work)
+    gateway.router.execute_work(&mut gateway.cx, state, command, work)
 }

@@ -6,7 +6,7 @@ use sunstar_wire::pubsub::{Audience, Kind, Request};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict};
-use crate::pubsub::{Format, UNSUBSCRIBE_NAMES, route_shard_channels};
+use crate::pubsub::{ReplyFormat, UNSUBSCRIBE_NAMES, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     // Hold the message behind commands in flight, because subscribers must see the publisher's earlier writes.
@@ -27,21 +27,27 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
     if is_held {
         return Ok(state.hold_message(audience, batch, gateway.cx.now));
     }
-    Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, audience, batch, Format::Count))
+    Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, audience, batch, ReplyFormat::Count))
 }
 
 /// The subcommands of `PUBSUB`.
-pub(super) fn query(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+pub(super) fn pubsub_query(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Handled {
     let kind = subscription_kind(state);
     let (batch, format) = match state.command().id {
-        Id::PUBSUB_NUMPAT => (Request::List(Kind::Pattern, b"*").into(), Format::NumberOfNames),
+        Id::PUBSUB_NUMPAT => {
+            (Request::List(Kind::Pattern, b"*").into(), ReplyFormat::NumberOfNames)
+        }
         Id::PUBSUB_NUMSUB | Id::PUBSUB_SHARDNUMSUB => (
             args.iter_from(2).map(|channel| Request::CountSubscribers(kind, channel)).collect(),
-            Format::SubscriberCounts(args.iter_from(2).map(Vec::from).collect()),
+            ReplyFormat::SubscriberCounts(args.iter_from(2).map(Vec::from).collect()),
         ),
         _ => {
             args.check_max_count(3)?;
-            (Request::List(kind, args.get(2).unwrap_or(b"*")).into(), Format::Names)
+            (Request::List(kind, args.get(2).unwrap_or(b"*")).into(), ReplyFormat::Names)
         }
     };
     Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format))
@@ -73,7 +79,7 @@ pub(super) fn unsubscribe(
         state.write_ack(UNSUBSCRIBE_NAMES, kind, None);
     }
     for name in names {
-        gateway.pubsub.remove(state, kind, &name);
+        gateway.pubsub.remove_subscription(state, kind, &name);
         state.write_ack(UNSUBSCRIBE_NAMES, kind, Some(&name));
     }
     Verdict::Done

@@ -40,14 +40,14 @@ fn execute_forwarded(
     let args = Args::new(&parser, command);
     if !is_whole || args.len() < 2 {
         Answer::default()
-    } else if args.is(0, "client") {
+    } else if args.is_word(0, "client") {
         serve_client_query(gateway, asker, args)
-    } else if args.is(0, "script") {
+    } else if args.is_word(0, "script") {
         serve_kill(gateway, asker, args)
-    } else if args.is(0, "info") {
+    } else if args.is_word(0, "info") {
         Answer { names: [encode_keys(&gateway.cx, &figures())].into(), ..Answer::default() }
     } else {
-        if args.is(0, "sentinel") && args.len() == 4 {
+        if args.is_word(0, "sentinel") && args.len() == 4 {
             gateway.sentinel.remember_master_name(&args.text(3));
         }
         Answer::default()

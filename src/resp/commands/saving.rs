@@ -20,7 +20,7 @@ pub(super) fn save(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verd
 }
 
 pub(super) fn bgsave(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 2 || args.len() == 2 && !args.is(1, "schedule") {
+    if args.len() > 2 || args.len() == 2 && !args.is_word(1, "schedule") {
         return state.fail(SYNTAX_ERROR);
     }
     state.reply(|writer| writer.simple("Background saving started"))
@@ -60,12 +60,12 @@ pub(super) fn replconf(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
         return state.fail(SYNTAX_ERROR);
     }
     for at in (1..args.len()).step_by(2) {
-        if args.is(at, "rdb-only") {
-            state.modes.rdb_only = args.is(at + 1, "1");
-        } else if args.is(at, "rdb-filter-only") {
+        if args.is_word(at, "rdb-only") {
+            state.modes.rdb_only = args.is_word(at + 1, "1");
+        } else if args.is_word(at, "rdb-filter-only") {
             return state
                 .fail("ERR the file always has all keys: for functions alone, use FUNCTION DUMP");
-        } else if !["capa", "ip-address", "listening-port"].iter().any(|it| args.is(at, it)) {
+        } else if !["capa", "ip-address", "listening-port"].iter().any(|it| args.is_word(at, it)) {
             return state.fail(&format!("ERR Unrecognized REPLCONF option: {}", args.text(at)));
         }
     }

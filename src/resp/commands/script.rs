@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, EarlyExit, Failure, Refusal, Verdict};
-use crate::routing::{READ, WRITE};
+use crate::routing::{READ_COMMAND, WRITE_COMMAND};
 use crate::scripts::Program;
 
 const NO_SCRIPT: Failure = Failure::Refused(Refusal::NoScript);
@@ -25,7 +25,7 @@ pub(super) fn script_by_sha(
     }
     let source = gateway
         .router
-        .fetch_from_registry(&mut gateway.cx, state, &[READ, b"SOURCE", &sha])?
+        .fetch_from_registry(&mut gateway.cx, state, &[READ_COMMAND, b"SOURCE", &sha])?
         .ok_or(NO_SCRIPT)?;
     Ok(gateway.scripts.cache.insert(&source)?)
 }
@@ -41,7 +41,7 @@ pub(super) fn script_by_source(
     }
     sunstar_lua::check_syntax(source)?;
     // The script can run unregistered, so do not wait for the script registry's group if that seems down.
-    let words = [WRITE, b"CACHE", source];
+    let words = [WRITE_COMMAND, b"CACHE", source];
     if state.prefetch.is_none() && gateway.cx.seems_down(Slot::default()) {
         gateway.cx.send_unawaited(Slot::default(), &call_of(words));
         return Ok(gateway.scripts.cache.insert(source)?);
@@ -55,15 +55,18 @@ pub(super) fn script_by_source(
 
 pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match gateway.scripts.cache.add(args.at(2)) {
-        Ok(()) => {
-            gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, b"KEEP", args.at(2)])
-        }
+        Ok(()) => gateway.router.pass_to_registry(
+            &mut gateway.cx,
+            state,
+            &[WRITE_COMMAND, b"KEEP", args.at(2)],
+        ),
         Err(error) => state.fail(&error),
     }
 }
 
 pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let words: Vec<&[u8]> = [READ, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
+    let words: Vec<&[u8]> =
+        [READ_COMMAND, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
     gateway.router.pass_to_registry(&mut gateway.cx, state, &words)
 }
 
@@ -78,17 +81,17 @@ pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 }
 
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 3 || args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
+    if args.len() > 3 || args.len() == 3 && !args.is_word(2, "sync") && !args.is_word(2, "async") {
         return state.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
-    match gateway.router.fetch_from_registry(&mut gateway.cx, state, &[WRITE, b"FORGET"]) {
+    match gateway.router.fetch_from_registry(&mut gateway.cx, state, &[WRITE_COMMAND, b"FORGET"]) {
         Ok(_) => gateway.broadcast(state, CoreQuery::FlushScripts),
         Err(unresolved) => state.wait_or_fail(unresolved),
     }
 }
 
 pub(super) fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if !args.is(2, "no") {
+    if !args.is_word(2, "no") {
         return state
             .fail("ERR there is no debugger, since scripts run on all replicas: use redis.log");
     }

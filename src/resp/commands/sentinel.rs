@@ -12,7 +12,7 @@ use crate::gateway::Gateway;
 use crate::node::{Listener, MASTER_NAMES_SETTING, SentinelEvent, host_and_port};
 use crate::node_wide::master_of;
 use crate::protocol::{Args, Verdict, WriteFields};
-use crate::pubsub::announce;
+use crate::pubsub::announce_to_subscribers;
 
 const NO_PLAIN_LISTENER: &str =
     "ERR Sentinel needs a listener that serves every key: start the nodes with --resp-plain-addr";
@@ -143,17 +143,22 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
     let names: BTreeSet<String> =
         listed_names(&gateway.cx).map(str::to_owned).chain(asked.iter().cloned()).collect();
     for (event, addresses) in &news.events {
-        announce(&mut gateway.cx, event.channel(), !asked.is_empty(), |cx, listener| {
-            let position = cx.listeners.plain_position(listener);
-            let (host, port) = host_and_port(addresses, position).unwrap_or_default();
-            let master = cx.view.plain_address(news.master, position).unwrap_or_default();
-            let master = format!("{} {}", master.0, master.1);
-            let message = |name| match event {
-                SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
-                _ => format!("slave {host}:{port} {host} {port} @ {name} {master}"),
-            };
-            names.iter().map(message).collect()
-        });
+        announce_to_subscribers(
+            &mut gateway.cx,
+            event.channel(),
+            !asked.is_empty(),
+            |cx, listener| {
+                let position = cx.listeners.plain_position(listener);
+                let (host, port) = host_and_port(addresses, position).unwrap_or_default();
+                let master = cx.view.plain_address(news.master, position).unwrap_or_default();
+                let master = format!("{} {}", master.0, master.1);
+                let message = |name| match event {
+                    SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
+                    _ => format!("slave {host}:{port} {host} {port} @ {name} {master}"),
+                };
+                names.iter().map(message).collect()
+            },
+        );
     }
     if news.has_new_node && gateway.cx.settings.core == 0 {
         share_master_names(gateway, &asked);

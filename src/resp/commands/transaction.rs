@@ -42,16 +42,19 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let mut work =
         (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.keyed_work));
     let is_in_doubt = !watched.is_empty() || transaction.has_publish;
-    let goes_first = is_in_doubt || transaction.keyless.is_empty();
+    let goes_first = is_in_doubt || transaction.keyless_commands.is_empty();
     // If the transaction's call is sent later, it is counted as its first command then, so do not count that command twice.
     for id in transaction.command_ids.iter().skip((!goes_first).into()) {
         cx.stats.statistics.record_nested(id.command(), 1, 0);
     }
     if let Some(work) = work.take_if(|_| goes_first) {
-        let shape =
-            if transaction.keyless.is_empty() { Shape::Transaction } else { Shape::Partial };
-        let verdict = router.begin(cx, state, command, shape, plan, work);
-        if shape == Shape::Partial && verdict == Verdict::InFlight {
+        let shape = if transaction.keyless_commands.is_empty() {
+            Shape::Transaction
+        } else {
+            Shape::PartialExec
+        };
+        let verdict = router.begin_work(cx, state, command, shape, plan, work);
+        if shape == Shape::PartialExec && verdict == Verdict::InFlight {
             state.multi.exec =
                 Some(Box::new(transaction.into_exec(ExecCall::InFlight, is_in_doubt)));
         }

@@ -24,7 +24,7 @@ pub(crate) struct Client {
     pub(crate) library_version: Vec<u8>,
     /// Whether the client has sent `CLIENT CAPA redirect`. Only the filters of `CLIENT LIST` and `KILL` use it.
     pub(crate) supports_redirect: bool,
-    pub(crate) usage: SentinelUsage,
+    pub(crate) sentinel_usage: SentinelUsage,
 }
 
 /// Whether a client's commands so far show that it uses the node as a Sentinel or as a data server.
@@ -79,7 +79,7 @@ impl Client {
             library,
             library_version,
             supports_redirect: false,
-            usage: SentinelUsage::default(),
+            sentinel_usage: SentinelUsage::default(),
         }
     }
 }

@@ -57,15 +57,15 @@ impl Filter {
 
     /// Parses the filter of a `CLIENT LIST` or `KILL`, which the client with the ID `me` has sent.
     pub(crate) fn parse(args: Args<'_>, me: u64, users: &Users) -> Result<Self, String> {
-        let kills = args.is(1, "kill");
+        let kills = args.is_word(1, "kill");
         let (mut filter, mut rest) =
             (Self { criteria: Vec::new(), skipped_id: kills.then_some(me) }, args.skip(2));
         while rest.len() >= 2 {
             let (option, mut length) = (rest.text(0).to_ascii_uppercase(), 2);
             let must_hold = !option.starts_with("NOT-");
             match option.as_str() {
-                "SKIPME" if rest.is(1, "yes") => filter.skipped_id = Some(me),
-                "SKIPME" if rest.is(1, "no") => filter.skipped_id = None,
+                "SKIPME" if rest.is_word(1, "yes") => filter.skipped_id = Some(me),
+                "SKIPME" if rest.is_word(1, "no") => filter.skipped_id = None,
                 "ID" | "NOT-ID" => {
                     let ids = read_ids(rest.skip(1), kills || !must_hold)?;
                     length = 1 + ids.len();

@@ -40,15 +40,18 @@ pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 pub(crate) use notes::{LogArgs, is_secret};
 pub(crate) use pending::{Deferred, HeldMessage, Pending, SequencerCall, Shape};
 pub(crate) use popped::PopReply;
-pub(crate) use queue::{IN_FLIGHT_COMMANDS_MAX, Queue, Queued, Reason, WINDOW_MIN, is_outage};
+pub(crate) use queue::{
+    IN_FLIGHT_COMMANDS_MAX, Queue, QueuedCommand, Reason, WINDOW_MIN, is_outage,
+};
 pub(crate) use registry::Connections;
 pub(crate) use replies::ReplyMode;
 pub use replies::UNREAD_MAX;
 pub(crate) use state::Connection;
 pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{
-    Execution, StaleKeys, Tracking, TrackingMode, TrackingOptions, prefix_of, write_invalidation,
+    ExecutionInfo, StaleKeys, Tracking, TrackingMode, TrackingOptions, prefix_of,
+    write_invalidation,
 };
-pub(crate) use tries::TIMED_OUT;
+pub(crate) use tries::TIMEOUT_REPLY;
 pub(crate) use wait_across::{MultiWait, WaitPhase, Watcher};
 pub(crate) use withheld::CHUNK_BYTES;

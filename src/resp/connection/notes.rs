@@ -111,13 +111,13 @@ fn truncate_argument(head: &[u8], length: usize) -> Vec<u8> {
 
 /// Whether the argument at `at` is part of credentials, which no log may show.
 pub(crate) fn is_secret(id: Id, args: Args<'_>, at: usize) -> bool {
-    let follows = |distance| at > distance && args.is(at - distance, "auth");
+    let follows = |distance| at > distance && args.is_word(at - distance, "auth");
     match id {
         Id::AUTH => at > 0,
         Id::ACL_SETUSER | Id::ACL_DRYRUN => at > 1,
         Id::HELLO => follows(1) || follows(2),
         _ if id.command().container().id == Id::CONFIG => {
-            at > 0 && (args.is(at - 1, "requirepass") || args.is(at - 1, "masterauth"))
+            at > 0 && (args.is_word(at - 1, "requirepass") || args.is_word(at - 1, "masterauth"))
         }
         _ => false,
     }

@@ -26,7 +26,10 @@ impl Connection {
             && !self.multi.is_in_exec
             && let Some(tracking) = &mut self.tracking
         {
-            tracking.own_writes.placeholder_reply.get_or_insert_with(|| self.replies.reserve());
+            tracking
+                .own_writes
+                .placeholder_reply
+                .get_or_insert_with(|| self.replies.reserve_position());
         }
     }
 

@@ -23,7 +23,7 @@ pub(crate) struct Pending {
     pub(crate) access: Access,
     /// The command's database. The connection may have selected another since.
     pub(crate) database: u8,
-    pub(crate) offset: usize,
+    pub(crate) batch_offset: usize,
     pub(crate) start: Time,
 }
 
@@ -57,7 +57,7 @@ pub(crate) enum Shape {
     /// The outcome holds the reply to `EXEC`, whose null is a null array.
     Transaction,
     /// The outcome holds the replies to some of a transaction's commands. The gateway executes the others.
-    Partial,
+    PartialExec,
     /// The outcome goes to the multi-step command with this number.
     Step {
         job_id: u64,
@@ -103,7 +103,7 @@ impl Pending {
         match (self.shape, applied.effect) {
             (
                 Shape::Ok
-                | Shape::Partial
+                | Shape::PartialExec
                 | Shape::Step { .. }
                 | Shape::Watcher
                 | Shape::ToSequencer(_),

@@ -43,7 +43,7 @@ const KEY_LOCKS_MAX: usize = 1_024;
 #[derive(Debug)]
 pub(crate) struct Queue {
     /// The queued commands, in the order in which the client sent them.
-    commands: VecDeque<Queued>,
+    commands: VecDeque<QueuedCommand>,
     /// The concatenated calls of the commands that are sent under key locks.
     calls: Vec<u8>,
     /// The locks that the calls need. Reads lock like writes, because a key may have expired by the time that it is read.
@@ -60,7 +60,7 @@ pub(crate) struct Queue {
 }
 
 #[derive(Debug)]
-pub(crate) struct Queued {
+pub(crate) struct QueuedCommand {
     pub(crate) pending: Pending,
     pub(crate) slot: Slot,
     pub(crate) reason: Reason,
@@ -119,13 +119,13 @@ impl Queue {
         }
         let (call, locks) = (start..self.calls.len(), first..self.locks.len());
         let reason = Reason::Locked { may_log_read };
-        self.commands.push_back(Queued { pending, slot, reason, call, locks });
+        self.commands.push_back(QueuedCommand { pending, slot, reason, call, locks });
     }
 
     /// Requeues a command that was sent but did not run, preserving the client's order.
     pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, reason: Reason) {
         let at = self.commands.partition_point(|it| it.pending.index < pending.index);
-        self.commands.insert(at, Queued { pending, slot, reason, call: 0..0, locks: 0..0 });
+        self.commands.insert(at, QueuedCommand { pending, slot, reason, call: 0..0, locks: 0..0 });
         self.skipped_count += 1;
     }
 
@@ -137,32 +137,35 @@ impl Queue {
         self.commands.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Queued> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &QueuedCommand> + Clone {
         self.commands.iter()
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Queued> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut QueuedCommand> {
         self.commands.iter_mut()
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Queued> {
+    pub(crate) fn pop(&mut self) -> Option<QueuedCommand> {
         self.commands.pop_front()
     }
 
-    pub(crate) fn pop_if(&mut self, may_go: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
+    pub(crate) fn pop_if(
+        &mut self,
+        may_go: impl FnOnce(&QueuedCommand) -> bool,
+    ) -> Option<QueuedCommand> {
         self.commands.pop_front_if(|it| may_go(it))
     }
 
-    pub(crate) fn call_of(&self, command: &Queued) -> &[u8] {
+    pub(crate) fn call_of(&self, command: &QueuedCommand) -> &[u8] {
         &self.calls[command.call.clone()]
     }
 
-    pub(crate) fn keys_of(&self, command: &Queued) -> &[KeyLock] {
+    pub(crate) fn keys_of(&self, command: &QueuedCommand) -> &[KeyLock] {
         &self.locks[command.locks.clone()]
     }
 
     /// Returns the leading commands that fit in one round.
-    pub(crate) fn send_window(&mut self) -> &[Queued] {
+    pub(crate) fn send_window(&mut self) -> &[QueuedCommand] {
         let commands = self.commands.make_contiguous();
         let end = commands.first().map_or(0, |first| first.call.start) + SEND_WINDOW_BYTES;
         &commands[..commands.partition_point(|it| it.call.start < end).min(self.send_window)]
@@ -190,7 +193,7 @@ impl Queue {
     }
 
     /// Ends a round of sending: adapts the send window, and removes and returns the commands that fail due to an outage.
-    pub(crate) fn end_round(&mut self, view: &View) -> Vec<(Queued, Rejection)> {
+    pub(crate) fn end_round(&mut self, view: &View) -> Vec<(QueuedCommand, Rejection)> {
         let (tried, stopped) =
             (std::mem::take(&mut self.tried_count), std::mem::take(&mut self.skipped_count));
         if tried > 0 {
@@ -199,7 +202,7 @@ impl Queue {
             self.send_window = (2 * passed).clamp(WINDOW_MIN, IN_FLIGHT_COMMANDS_MAX);
         }
         let Some((slot, rejection)) = self.outage_failure.take() else { return Vec::new() };
-        let is_hit = |it: &Queued| match (&it.reason, rejection) {
+        let is_hit = |it: &QueuedCommand| match (&it.reason, rejection) {
             // A command that the log rejected is retried on a different path, so the outage may not affect it.
             (Reason::Refused(_), _) => false,
             (_, Rejection::SlotMoving) => it.slot == slot,
@@ -224,7 +227,7 @@ impl Queue {
     }
 }
 
-impl Queued {
+impl QueuedCommand {
     pub(crate) fn is_read(&self) -> bool {
         self.pending.access.mode == AccessMode::Read
     }

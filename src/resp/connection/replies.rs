@@ -75,7 +75,7 @@ impl Replies {
     /// Answers the next command with a long reply.
     pub(crate) fn write_long(&mut self, reply: LongReply) {
         if self.mode == ReplyMode::On {
-            let place = self.reserve();
+            let place = self.reserve_position();
             self.fill_long(place, reply);
         }
     }
@@ -101,7 +101,7 @@ impl Replies {
         self.write(|writer| writer.error(text));
     }
 
-    pub(super) fn reserve(&mut self) -> u64 {
+    pub(super) fn reserve_position(&mut self) -> u64 {
         self.queue.push_back(None);
         self.last_position()
     }

@@ -251,7 +251,7 @@ impl Connection {
     #[inline]
     fn begin_command(&mut self, reach: impl Into<Access>) -> u64 {
         self.batch.add(reach.into());
-        self.replies.reserve()
+        self.replies.reserve_position()
     }
 
     /// Marks the current command as in flight to a group.
@@ -264,9 +264,19 @@ impl Connection {
         start: Time,
     ) -> Pending {
         let (index, no_reply) = (self.begin_command(access), self.replies.mode != ReplyMode::On);
-        let (connection, offset) = (self.id, self.input.command_offset);
+        let (connection, batch_offset) = (self.id, self.input.command_offset);
         let database = self.modes.database;
-        Pending { connection, index, no_reply, shape, command, access, database, offset, start }
+        Pending {
+            connection,
+            index,
+            no_reply,
+            shape,
+            command,
+            access,
+            database,
+            batch_offset,
+            start,
+        }
     }
 
     /// Adds the command that was just begun to a locked batch. See [`Queue::push`](super::Queue::push).
@@ -303,7 +313,8 @@ impl Connection {
     }
 
     fn defer_reply(&mut self, started_at: Time) -> Deferred {
-        let (position, no_reply) = (self.replies.reserve(), self.replies.mode != ReplyMode::On);
+        let (position, no_reply) =
+            (self.replies.reserve_position(), self.replies.mode != ReplyMode::On);
         Deferred { connection: self.id, position, no_reply, command: self.command(), started_at }
     }
 
@@ -366,7 +377,7 @@ impl Connection {
     /// Converts the outcome of a command's or transaction's single call into a reply of this `shape`.
     pub(crate) fn outcome_to_reply(&mut self, shape: Shape, outcome: CallResult) -> ExecReply {
         match (shape, outcome) {
-            (Shape::Partial, outcome) => {
+            (Shape::PartialExec, outcome) => {
                 self.store_exec_replies(outcome.map(|it| split_exec_reply(&it)))
             }
             (Shape::Transaction, Ok(reply)) if *reply == *ABORTED => ExecReply::Aborted,

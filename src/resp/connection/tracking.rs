@@ -140,8 +140,8 @@ impl Tracking {
     }
 
     /// Records that a group has executed one of the client's commands.
-    pub(crate) fn record_executed(&mut self, execution: Execution) {
-        let Execution { log_position, reports_changes } = execution;
+    pub(crate) fn record_executed(&mut self, execution: ExecutionInfo) {
+        let ExecutionInfo { log_position, reports_changes } = execution;
         if !reports_changes {
             self.stale_keys.extend(self.in_flight_read_keys.iter().cloned());
             self.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);
@@ -200,7 +200,7 @@ pub(crate) struct OwnWrites {
 
 /// The details of an executed command that client tracking needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Execution {
+pub(crate) struct ExecutionInfo {
     /// The command's log position, if it may have changed something.
     pub(crate) log_position: Option<(GroupId, Index, u32)>,
     /// Whether this node learns which keys change in the command's group.

@@ -5,9 +5,9 @@ use sunstar_commands::Id;
 use super::state::Connection;
 use super::wait_across::WaitPhase;
 use crate::plan::ABORTED;
-use crate::protocol::{CallResult, Code, UNANSWERED_WRITE};
+use crate::protocol::{CallResult, ErrorClass, UNANSWERED_WRITE};
 
-pub(crate) const TIMED_OUT: &[u8] = b"*-1\r\n";
+pub(crate) const TIMEOUT_REPLY: &[u8] = b"*-1\r\n";
 
 impl Connection {
     /// Records the outcome of a non-blocking attempt. Returns whether that outcome is the blocking command's reply.
@@ -17,7 +17,9 @@ impl Connection {
         let prefetch = self.prefetch.get_or_insert_default();
         if let Some(popped) = &mut prefetch.pop_reply {
             match outcome {
-                Some(Ok(reply)) if **reply == *ABORTED => popped.reply = TIMED_OUT.to_vec().into(),
+                Some(Ok(reply)) if **reply == *ABORTED => {
+                    popped.reply = TIMEOUT_REPLY.to_vec().into();
+                }
                 Some(Ok(reply)) => popped.reply = reply.clone(),
                 Some(Err(failure)) if *failure == UNANSWERED_WRITE => {}
                 _ => prefetch.pop_reply = None,
@@ -33,7 +35,7 @@ impl Connection {
         let is_serving = matches!(phase, Some(WaitPhase::ServingQueue(_)));
         prefetch.outcome = match outcome {
             Some(Ok(reply))
-                if is_read || **reply == *ABORTED || **reply == *TIMED_OUT && may_go_on =>
+                if is_read || **reply == *ABORTED || **reply == *TIMEOUT_REPLY && may_go_on =>
             {
                 Some(Ok(reply.to_vec()))
             }
@@ -41,7 +43,7 @@ impl Connection {
             // retry it.
             Some(Err(error))
                 if error.is_outage()
-                    || is_serving && error.code() != Code::Uncertain
+                    || is_serving && error.code() != ErrorClass::Uncertain
                     || *error == UNANSWERED_WRITE && (is_read || called.is_read()) =>
             {
                 Some(Err(error.clone()))

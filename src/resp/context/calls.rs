@@ -26,8 +26,8 @@ pub(crate) struct Submitter {
 impl Submitter {
     pub(super) fn new(settings: &Settings, budget: &MemoryBudget) -> Self {
         let options = Options {
-            operation_timeout: settings.timeout,
-            request_timeout: Micros(settings.timeout.0 / 2),
+            operation_timeout: settings.command_timeout,
+            request_timeout: Micros(settings.command_timeout.0 / 2),
             in_order: true,
             frame_bytes_max: 1 << 20,
             seed: settings.seed,

@@ -10,7 +10,7 @@ use super::cut::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{CHUNK_BYTES, Connection, UNREAD_MAX};
-use crate::node::{Class, NO_PASSWORD_SETTING, Parameter};
+use crate::node::{ClientClass, NO_PASSWORD_SETTING, Parameter};
 
 /// How often clients are checked against their timeouts and limits.
 const CLIENT_CHECK_INTERVAL: Micros = Micros::from_secs(1);
@@ -112,7 +112,8 @@ impl Context {
                 && !state.is_waiting()
                 && !state.modes.is_monitor
                 && state.subscriber.is_none();
-            let uses_sentinel = state.client.usage.has_asked_sentinel || state.subscriber.is_some();
+            let uses_sentinel =
+                state.client.sentinel_usage.has_asked_sentinel || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()
                 && !(uses_sentinel && self.is_setting_enabled(NO_PASSWORD_SETTING))
                 && state.batch.in_flight == 0
@@ -132,5 +133,9 @@ impl Context {
 }
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {
-    if state.receives_pushes() { Class::PubSub.limits() } else { Class::Normal.limits() }
+    if state.receives_pushes() {
+        ClientClass::PubSub.limits()
+    } else {
+        ClientClass::Normal.limits()
+    }
 }

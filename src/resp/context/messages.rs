@@ -7,8 +7,8 @@ use sunstar_base::{Change, ConnectionId, Time};
 use sunstar_wire::pubsub::Answer;
 
 use crate::connection::{Cancel, Filter, StaleKeys, TrackingOptions};
-use crate::node::Assignment;
-use crate::stats::{Latencies, Report, SlowCommand};
+use crate::node::ParameterChange;
+use crate::stats::{Latencies, SlowCommand, StatsReport};
 
 /// A `CLIENT PAUSE`: until when commands are held back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub(crate) enum CoreQuery {
     Unblock(u64, Cancel),
     /// Begin a `CLIENT PAUSE`, or end it with `None`.
     PauseClients(Option<Pause>),
-    SetConfig(Vec<Assignment>),
+    SetConfig(Vec<ParameterChange>),
     Stats,
     ResetStatistics,
     SlowCommands,
@@ -96,7 +96,7 @@ pub(crate) enum CoreReply {
     TargetFound(bool),
     /// The clients that the core has listed, closed or unblocked, in the form in which brokers merge them.
     Clients(Answer),
-    StatsReport(Box<Report>),
+    StatsReport(Box<StatsReport>),
     SlowCommands(VecDeque<SlowCommand>),
     Latencies(Latencies),
     AclLog(Vec<LogEntry>),
@@ -108,10 +108,10 @@ pub(crate) enum CoreReply {
     RdbExported(Result<(), String>),
 }
 
-pub(crate) fn sum_reports(parts: Vec<CoreReply>) -> Report {
+pub(crate) fn sum_reports(parts: Vec<CoreReply>) -> StatsReport {
     let reports = parts.into_iter().filter_map(|part| match part {
         CoreReply::StatsReport(report) => Some(*report),
         _ => None,
     });
-    reports.reduce(Report::merged_with).expect("every core reports")
+    reports.reduce(StatsReport::merged_with).expect("every core reports")
 }

@@ -5,7 +5,7 @@ use sunstar_client::Outcome;
 use sunstar_wire::resp::RequestParser;
 
 use super::state::Context;
-use crate::connection::{Connection, Pending, Queue, Queued, Reason};
+use crate::connection::{Connection, Pending, Queue, QueuedCommand, Reason};
 use crate::plan::{Access, AccessMode, AccessSet, Order};
 use crate::protocol::{Args, IN_PLACE_LIMITS, keys};
 use crate::stats::Timing;
@@ -21,7 +21,7 @@ impl Context {
             self.calls.client.reject_parked(&parked, rejection);
         }
         let (before, window) = (queue.len(), queue.send_window());
-        let is_parked = |it: &Queued| matches!(it.reason, Reason::Parked(_));
+        let is_parked = |it: &QueuedCommand| matches!(it.reason, Reason::Parked(_));
         let alike = window.chunk_by(|a, b| is_parked(a) == is_parked(b)).next().unwrap_or_default();
         match (alike.len(), alike.first().is_none_or(is_parked)) {
             (count, true) => self.resend_parked(&mut queue, count),
@@ -58,10 +58,10 @@ impl Context {
             }
         }
         let (mut reached, order) = (AccessSet::default(), state.batch.order);
-        let is_overtaken = |it: &Queued| fallback.is_overtaken(&it.pending, order);
+        let is_overtaken = |it: &QueuedCommand| fallback.is_overtaken(&it.pending, order);
         self.calls.client.share_stream(true);
         for _ in 0..count {
-            let may_go = |it: &Queued| is_overtaken(it) || reached.allows(it.pending.access);
+            let may_go = |it: &QueuedCommand| is_overtaken(it) || reached.allows(it.pending.access);
             let Some(command) = queue.pop_if(may_go) else { break };
             let pending = command.pending;
             if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
@@ -73,7 +73,7 @@ impl Context {
                 self.stats.record_completed(state, pending.index, pending.command, when);
             } else {
                 reached.add(pending.access);
-                self.resubmit(state, pending, &fallback.raw_commands[pending.offset..]);
+                self.resubmit(state, pending, &fallback.raw_commands[pending.batch_offset..]);
                 self.calls.client.chain(order == Order::Group);
             }
         }

@@ -86,7 +86,7 @@ impl Context {
             return Ok(());
         }
         let waited = self.now.since(*state.auth.blocked_since.get_or_insert(self.now));
-        if !state.input.has_ended && waited < self.settings.timeout && !self.is_removed() {
+        if !state.input.has_ended && waited < self.settings.command_timeout && !self.is_removed() {
             return Err(self.postpone_briefly(state));
         }
         state.input.has_ended = true;

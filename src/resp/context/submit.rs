@@ -14,7 +14,7 @@ use sunstar_commands::{Command, Id};
 
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};
-use crate::node::{Assignment, Parameter};
+use crate::node::{Parameter, ParameterChange};
 use crate::plan::{Access, AccessMode, Plan, ScriptSource, WatchedKey};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
@@ -27,7 +27,7 @@ const NO_CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 impl Context {
     /// Changes a node-local setting. Groups cannot see such settings, so a lowered `proto-max-bulk-len` goes with each
     /// call.
-    pub(crate) fn change_parameter(&mut self, change: Assignment) {
+    pub(crate) fn change_parameter(&mut self, change: ParameterChange) {
         self.stats.parameters.apply_change(change);
         self.calls
             .client
@@ -238,7 +238,7 @@ impl Context {
             command: Id::UNWATCH.command(),
             access,
             database: 0,
-            offset: 0,
+            batch_offset: 0,
             start: self.now,
         }
     }

@@ -9,7 +9,7 @@ use crate::context::{CoreQuery, CoreReply, Message, MessageBody, Output};
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 use crate::node_wide::Broadcast;
-use crate::stats::{BlockingCounts, Report};
+use crate::stats::{BlockingCounts, StatsReport};
 use crate::tracking::target_gone;
 
 impl Gateway {
@@ -119,7 +119,7 @@ impl Gateway {
         CoreReply::Done
     }
 
-    fn stats_report(&self, figures: &NodeStats) -> Report {
+    fn stats_report(&self, figures: &NodeStats) -> StatsReport {
         let clients = || self.cx.connections.iter();
         let watched =
             || clients().map(|client| client.multi.watched.len()).filter(|&keys| keys > 0);
@@ -134,7 +134,7 @@ impl Gateway {
                 blocking_counts.add_call_keys(client.modes.database, call);
             }
         }
-        Report {
+        StatsReport {
             blocking_counts,
             statistics,
             node_stats: *figures,
@@ -146,7 +146,7 @@ impl Gateway {
                 clients().map(|client| client.input.backlog()).max().unwrap_or(0),
                 clients().map(|client| client.replies.unread_bytes()).max().unwrap_or(0),
             ),
-            watches: (watched().count(), watched().sum()),
+            watch_counts: (watched().count(), watched().sum()),
             tracking: self.tracker.counts(&self.cx),
             pubsub: self.pubsub.counts(),
             scripts: [0; 3],

@@ -5,7 +5,7 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    CHUNK_BYTES, ClientPhase, Connection, Execution, LongReply, Pending, Shape, UNREAD_MAX,
+    CHUNK_BYTES, ClientPhase, Connection, ExecutionInfo, LongReply, Pending, Shape, UNREAD_MAX,
     WaitStep,
 };
 use crate::context::{DropReason, FlowControl, Output};
@@ -63,8 +63,8 @@ impl Gateway {
             if let Shape::ToSequencer(call) = pending.shape {
                 current = None;
                 let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
-                match self.router.sequencer.handle(connections, call, pending, outcome, self.cx.now)
-                {
+                let sequencer = &mut self.router.sequencer;
+                match sequencer.handle_outcome(connections, call, pending, outcome, self.cx.now) {
                     Some(own) => pending = own,
                     None => continue,
                 }
@@ -127,7 +127,7 @@ impl Gateway {
             if state.replies.out.capacity() == 0 {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
             }
-            if pending.shape == Shape::Partial {
+            if pending.shape == Shape::PartialExec {
                 let replies = reply_or_failure(&completion.outcome)
                     .map(|it| split_exec_reply(&it.to_vec().into()));
                 let reply = state.store_exec_replies(replies);
@@ -152,7 +152,7 @@ impl Gateway {
         ticket: usize,
         pending: Pending,
         number: i64,
-        executed: Option<Execution>,
+        executed: Option<ExecutionInfo>,
     ) {
         let (buffer, range) = self.cx.calls.client.take_long_value().expect("no frame holds it");
         // The command has run, so only a read may still fail for lack of memory: a write must get its reply.

@@ -15,7 +15,7 @@ use crate::commands::{announce_changes, serve_broker_batch};
 use crate::connection::{Cancel, Client, Connection};
 use crate::context::{DropReason, Loading, Output};
 use crate::gateway::Gateway;
-use crate::node::{Assignment, NodeStats, Parameter, RedisMode, Stamp, View};
+use crate::node::{ChangeStamp, NodeStats, Parameter, ParameterChange, RedisMode, View};
 use crate::plan::{CrossGroupPolicy, Order};
 use crate::planted::{PlantedBug, is_planted};
 use crate::routing::end_cross_group_wait;
@@ -55,8 +55,8 @@ impl Gateway {
         let limits =
             [(Parameter::ArgumentBytesMax, argument_max), (Parameter::QueryBufferMax, command_max)];
         for (parameter, bytes) in limits {
-            let (value, stamp) = (bytes.cast_signed(), Stamp(Time(0), 0));
-            self.cx.change_parameter(Assignment { parameter, value, stamp, is_local: false });
+            let (value, stamp) = (bytes.cast_signed(), ChangeStamp(Time(0), 0));
+            self.cx.change_parameter(ParameterChange { parameter, value, stamp, is_local: false });
         }
     }
 
@@ -453,8 +453,8 @@ impl Gateway {
 
     /// The counters of this gateway's work across groups.
     pub fn cross_group_totals(&self) -> CrossGroupTotals {
-        let pipelined = self.cx.stats.ordered_commands;
-        CrossGroupTotals { pipelined, ..self.router.coordination.totals() }
+        let ordered_commands = self.cx.stats.ordered_commands;
+        CrossGroupTotals { ordered_commands, ..self.router.coordination.totals() }
     }
 
     /// Makes the gateway reject commands that cannot be atomic because their keys are in several groups.
@@ -528,10 +528,15 @@ impl Gateway {
                 self.cx.outbox.emit(Output::PubSub(ToBroker::BatchServed(id, answers)));
             }
             ToGateway::BatchDone(ticket, answers) => {
-                self.pubsub.complete(&mut self.cx, &mut self.broadcasts, ticket, Some(&answers));
+                self.pubsub.complete_request(
+                    &mut self.cx,
+                    &mut self.broadcasts,
+                    ticket,
+                    Some(&answers),
+                );
             }
             ToGateway::Refused(ticket) => {
-                self.pubsub.complete(&mut self.cx, &mut self.broadcasts, ticket, None);
+                self.pubsub.complete_request(&mut self.cx, &mut self.broadcasts, ticket, None);
             }
         }
     }

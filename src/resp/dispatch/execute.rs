@@ -31,7 +31,8 @@ impl Gateway {
         // Most commands have the same name as the one before, which saves the lookup.
         let name = args.at(0);
         let same = state.last_command.map(Command::container).filter(|last| last.is_named(name));
-        let other = || Command::named(name).inspect(|it| state.client.usage.record_command(it.id));
+        let other =
+            || Command::named(name).inspect(|it| state.client.sentinel_usage.record_command(it.id));
         let Some(command) = same.or_else(other) else {
             if HTTP_KEYWORDS.iter().any(|part| name.eq_ignore_ascii_case(part)) {
                 state.hang_up("it sends HTTP, perhaps for a web page (POST or Host:)");
@@ -211,7 +212,7 @@ fn would_delay_invalidation(state: &Connection, called: &'static Command, args: 
     }
     let reads = called.has(Flags::READONLY) || called.runs_script();
     let is_in_pieces = called.id == Id::EXEC
-        && state.multi.queued.as_ref().is_some_and(|it| !it.keyless.is_empty());
+        && state.multi.queued.as_ref().is_some_and(|it| !it.keyless_commands.is_empty());
     state.is_writing()
         && (is_in_pieces || reads && keys::find(called, args).any(|key| tracking.would_track(key)))
 }

@@ -12,7 +12,7 @@ use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::{AccessMode, ExecCall, ExecProgress};
 use crate::protocol::{
-    Args, Code, Failure, IN_PLACE_LIMITS, OOM_ERROR, Verdict, declared_keys, keys,
+    Args, ErrorClass, Failure, IN_PLACE_LIMITS, OOM_ERROR, Verdict, declared_keys, keys,
 };
 use crate::routing::keyspace_prefix;
 
@@ -25,7 +25,7 @@ const NOT_EXECUTED_ERROR: &str = "ERR not executed: the first command of the tra
 fn is_forbidden_in_multi(called: &'static Command, args: Args<'_>) -> bool {
     match called.id {
         Id::Transaction(_) => called.id != Id::UNWATCH,
-        Id::CLIENT_REPLY => !args.is(2, "on"),
+        Id::CLIENT_REPLY => !args.is_word(2, "on"),
         id => matches!(
             id,
             Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SAVE | Id::SWAPDB | Id::SYNC
@@ -90,7 +90,7 @@ impl Gateway {
                 }
                 let request = args.to_request();
                 transaction.keyless_bytes += request.len();
-                transaction.keyless.push_back((transaction.command_count, request));
+                transaction.keyless_commands.push_back((transaction.command_count, request));
             }
         }
         transaction.command_count += 1;
@@ -152,10 +152,17 @@ impl Gateway {
             &mut ExecCall::Unsent(command, plan, ref mut work) => {
                 let work = std::mem::take(&mut **work);
                 exec.keyed_call = ExecCall::InFlight;
-                let verdict =
-                    self.router.begin(&mut self.cx, state, command, Shape::Partial, plan, work);
+                let verdict = self.router.begin_work(
+                    &mut self.cx,
+                    state,
+                    command,
+                    Shape::PartialExec,
+                    plan,
+                    work,
+                );
                 if verdict != Verdict::InFlight {
-                    let failure = Failure::Redis(Code::Invalid, NOT_EXECUTED_ERROR.to_owned());
+                    let failure =
+                        Failure::Redis(ErrorClass::Invalid, NOT_EXECUTED_ERROR.to_owned());
                     exec.keyed_call = ExecCall::Failed(failure);
                     exec.answered_count += 1;
                 }

@@ -26,7 +26,7 @@ impl Gateway {
             let state = self.cx.connections.get_mut(id).expect("listed above");
             state.auth.blocked_since = None;
             let earlier = state.auth.login.take();
-            match earlier.as_ref().map(|login| guard.refresh(login)) {
+            match earlier.as_ref().map(|login| guard.refresh_login(login)) {
                 Some(Some(renewed))
                     if earlier.as_ref().is_some_and(|it| renewed.is_unchanged_since(it)) =>
                 {

@@ -10,8 +10,8 @@ mod view;
 pub(crate) use listeners::{Listener, Listeners, RedisMode};
 pub(crate) use outages::Outages;
 pub(crate) use parameters::{
-    Assignment, BULK_LEN_MAX, Class, LOG_LEVELS, Parameter, Parameters, QUERY_BUFFER_MAX,
-    SIZE_LIMIT_MIN, Stamp,
+    BULK_LEN_MAX, ChangeStamp, ClientClass, LOG_LEVELS, Parameter, ParameterChange, Parameters,
+    QUERY_BUFFER_MAX, SIZE_LIMIT_MIN,
 };
 pub(crate) use sentinel::{
     MASTER_NAMES_SETTING, NO_PASSWORD_SETTING, REPLICA_ROLE_SETTING, SentinelEvent,

@@ -40,7 +40,7 @@ pub(crate) enum Parameter {
     PubSubSoftSeconds,
 }
 
-const COUNT: usize = Parameter::PubSubSoftSeconds as usize + 1;
+const PARAMETER_COUNT: usize = Parameter::PubSubSoftSeconds as usize + 1;
 
 /// The upper bounds of `proto-max-bulk-len` and `client-query-buffer-limit`. `SIZE_LIMIT_MIN` is Redis' lower bound of both.
 pub(crate) const BULK_LEN_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
@@ -71,7 +71,7 @@ const DEFAULTS: &[(Parameter, i64)] = &[
 
 /// A class of clients in `client-output-buffer-limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum ClientClass {
     /// A client that only gets replies to its commands.
     Normal,
     /// A Redis replica. No client is one here.
@@ -80,7 +80,7 @@ pub(crate) enum Class {
     PubSub,
 }
 
-impl Class {
+impl ClientClass {
     pub(crate) const ALL: [Self; 3] = [Self::Normal, Self::Replica, Self::PubSub];
 
     /// The class's name in Redis.
@@ -109,32 +109,36 @@ impl Class {
 
 /// When a setting was changed, and on which core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Stamp(pub(crate) Time, pub(crate) u16);
+pub(crate) struct ChangeStamp(pub(crate) Time, pub(crate) u16);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Assignment {
+pub(crate) struct ParameterChange {
     pub(crate) parameter: Parameter,
     pub(crate) value: i64,
-    pub(crate) stamp: Stamp,
+    pub(crate) stamp: ChangeStamp,
     /// A client has set the value on this node, and the cluster has not stored it.
     pub(crate) is_local: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
-    values: [i64; COUNT],
+    values: [i64; PARAMETER_COUNT],
     /// The stamp of the change that each value comes from.
-    change_stamps: [Stamp; COUNT],
-    is_local: [bool; COUNT],
+    change_stamps: [ChangeStamp; PARAMETER_COUNT],
+    is_local: [bool; PARAMETER_COUNT],
 }
 
 impl Default for Parameters {
     fn default() -> Self {
-        let mut values = [0; COUNT];
+        let mut values = [0; PARAMETER_COUNT];
         for &(parameter, value) in DEFAULTS {
             values[parameter as usize] = value;
         }
-        Self { values, change_stamps: [Stamp(Time(0), 0); COUNT], is_local: [false; COUNT] }
+        Self {
+            values,
+            change_stamps: [ChangeStamp(Time(0), 0); PARAMETER_COUNT],
+            is_local: [false; PARAMETER_COUNT],
+        }
     }
 }
 
@@ -159,17 +163,17 @@ impl Parameters {
 
     /// Whether `CONFIG SET` has changed the parameter, here or for the cluster.
     pub(crate) fn is_changed(&self, parameter: Parameter) -> bool {
-        self.change_stamps[parameter as usize] > Stamp(Time(0), 0)
+        self.change_stamps[parameter as usize] > ChangeStamp(Time(0), 0)
     }
 
     /// Sets the value that holds until `CONFIG SET` changes it.
     pub(crate) fn set_initial(&mut self, parameter: Parameter, value: i64) {
-        let stamp = Stamp(Time(0), 0);
-        self.apply_change(Assignment { parameter, value, stamp, is_local: false });
+        let stamp = ChangeStamp(Time(0), 0);
+        self.apply_change(ParameterChange { parameter, value, stamp, is_local: false });
     }
 
     /// Applies a change, unless a later one was applied already.
-    pub(crate) fn apply_change(&mut self, change: Assignment) {
+    pub(crate) fn apply_change(&mut self, change: ParameterChange) {
         let at = change.parameter as usize;
         if change.stamp >= self.change_stamps[at] {
             (self.values[at], self.change_stamps[at]) = (change.value, change.stamp);
@@ -184,10 +188,10 @@ mod tests {
 
     #[test]
     fn the_later_change_wins_in_any_arrival_order() {
-        let change = |value, time, core| Assignment {
+        let change = |value, time, core| ParameterChange {
             parameter: Parameter::ClientsMax,
             value,
-            stamp: Stamp(Time(time), core),
+            stamp: ChangeStamp(Time(time), core),
             is_local: true,
         };
         let changes = [change(1, 5, 0), change(2, 5, 1), change(3, 4, 7)];
@@ -204,7 +208,8 @@ mod tests {
     #[test]
     fn default_limits_match_redis() {
         let parameters = Parameters::default();
-        let limits = Class::ALL.map(|class| class.limits().map(|limit| parameters.get(limit)));
+        let limits =
+            ClientClass::ALL.map(|class| class.limits().map(|limit| parameters.get(limit)));
         let expected = [[0; 3], [268_435_456, 67_108_864, 60], [33_554_432, 8_388_608, 60]];
         assert_eq!(limits, expected);
     }

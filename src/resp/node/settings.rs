@@ -23,7 +23,7 @@ pub struct Settings {
     pub proxies: bool,
     /// The timeout of a command, after which its client is told that the outcome is unknown. It starts anew whenever the
     /// command's group says that it is busy with long calls.
-    pub timeout: Micros,
+    pub command_timeout: Micros,
     /// The random seed for retry backoff.
     pub seed: u64,
     /// When the node started.

@@ -76,7 +76,7 @@ impl Summary<'_> {
     }
 
     #[inline]
-    pub(crate) const fn mode(self) -> AccessMode {
+    pub(crate) const fn access_mode(self) -> AccessMode {
         if self.has(Traits::READS) { AccessMode::Read } else { AccessMode::Write }
     }
 
@@ -147,15 +147,15 @@ fn is_divisible_msetex(command: &Command, args: Args<'_>, keys: usize) -> bool {
     command.id == Id::MSETEX
         && first <= args.len()
         && args.skip(first).size() <= OPTION_BYTES_MAX
-        && !(first..args.len()).any(|at| args.is(at, "NX") || args.is(at, "XX"))
+        && !(first..args.len()).any(|at| args.is_word(at, "NX") || args.is_word(at, "XX"))
 }
 
 /// Returns the `BLOCK` timeout of a stream read, or `None` if it does not block. The group reports a malformed value.
 pub(crate) fn block_timeout(args: Args<'_>) -> Option<Micros> {
     let (mut at, mut given) = (1, None);
-    while at < args.len() && !args.is(at, "STREAMS") {
-        given = args.get(at + 1).filter(|_| args.is(at, "BLOCK")).or(given);
-        at += 2 + usize::from(args.is(at, "GROUP")) - usize::from(args.is(at, "NOACK"));
+    while at < args.len() && !args.is_word(at, "STREAMS") {
+        given = args.get(at + 1).filter(|_| args.is_word(at, "BLOCK")).or(given);
+        at += 2 + usize::from(args.is_word(at, "GROUP")) - usize::from(args.is_word(at, "NOACK"));
     }
     let millis = decimal::read(given?).and_then(|it| u64::try_from(it).ok());
     Some(Micros(millis.map_or(1, |it| it.saturating_mul(1_000))))

@@ -68,7 +68,7 @@ pub(crate) fn plan_work(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 #[inline(always)]
 fn plan_one_slot(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let names_all = !work.has(Traits::ANY_KEYS | Traits::TRANSACTION | Traits::ONCE);
-    let (way, slot) = (work.mode(), work.slots[0]);
+    let (way, slot) = (work.access_mode(), work.slots[0]);
     let reach = if names_all { way.on_slot(slot) } else { way.via_slot(slot) };
     let plain = Plan {
         is_exclusive: work.size + CALL_PREFIX_BYTES > at.call_bytes_max,
@@ -158,7 +158,11 @@ fn plan_atomic(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let reports_reads = work.has(Traits::ANY_KEYS) && at.reports_reads();
     Plan {
         route,
-        access: if is_chained { work.mode().via_slot(work.slots[0]) } else { work.mode().into() },
+        access: if is_chained {
+            work.access_mode().via_slot(work.slots[0])
+        } else {
+            work.access_mode().into()
+        },
         is_exclusive: may_be_overtaken
             || reports_reads
             || work.has(Traits::KEYSPACE | Traits::TRY | Traits::BULKY)
@@ -205,7 +209,7 @@ fn plan_shared_commit(work: Summary<'_>, at: PlanContext<'_>, is_local: bool) ->
         && !work.has(Traits::TRY | Traits::ONCE | Traits::WATCHES | Traits::DIRECT)
         && (at.rules.has_rehearsals() || !work.has(Traits::ANY_KEYS | Traits::DEPENDENT))
         && !work.slots.iter().any(|&slot| at.outages.is_slot_down(at.view, slot));
-    may_join.then(|| Plan { sharing, ..Plan::new(Route::Commit, work.mode().into()) })
+    may_join.then(|| Plan { sharing, ..Plan::new(Route::Commit, work.access_mode().into()) })
 }
 
 /// Whether work may share a commit. A woken blocking command may not, or it would queue behind work that needs its
@@ -237,7 +241,7 @@ fn plan_without_commit(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
         (if may_split { Route::Split } else { Route::CrossSlot }, work.has(Traits::WATCHES))
     };
     let is_exclusive = takes_rounds || work.has(Traits::BULKY) || at.exceeds_frame(work);
-    Plan { is_exclusive, ..Plan::new(route, work.mode().into()) }
+    Plan { is_exclusive, ..Plan::new(route, work.access_mode().into()) }
 }
 
 impl PlanContext<'_> {

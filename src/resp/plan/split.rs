@@ -18,7 +18,9 @@ use super::sources::ScriptSources;
 use super::steps::{Step, Steps};
 use super::watch::exec_call;
 use super::work::Work;
-use crate::protocol::{BAD_REPLY, CallResult, Code, Executed, Failure, Refusal, Rope, SharedBytes};
+use crate::protocol::{
+    BAD_REPLY, CallResult, ErrorClass, Executed, Failure, Refusal, Rope, SharedBytes,
+};
 
 /// The most arguments that precede a command's first one in a call: its scope and its name.
 const PREFIX_ARGUMENTS_MAX: usize = 4;
@@ -213,7 +215,7 @@ impl SplitCommand {
         self.in_flight_bytes -= part.size;
         match outcome.and_then(|reply| self.add_replies(&part, &reply, steps)) {
             // An unknown outcome replaces a rejection, because the client must learn that something may have run.
-            Err(error) if self.error.is_none() || error.code() == Code::Uncertain => {
+            Err(error) if self.error.is_none() || error.code() == ErrorClass::Uncertain => {
                 self.error = Some(error);
                 // Send no more parts: the reply is an error in any case, and each further batch could wait for a full
                 // timeout.

@@ -61,7 +61,7 @@ pub(crate) struct Request {
     /// The delay before the call is sent. An empty call is only a timer, which ends after this delay.
     pub(crate) delay: Micros,
     /// Present if the call is a whole transaction across groups, which may share its commit with others.
-    pub(crate) merge: Option<Box<MergeInfo>>,
+    pub(crate) merge_info: Option<Box<MergeInfo>>,
 }
 
 /// The details needed to merge a transaction into a shared commit. The fields are as in `Work`.
@@ -72,7 +72,7 @@ pub(crate) struct MergeInfo {
     pub(crate) method: Method,
     /// Whether the work uses `WATCH` or `ONCE`. It then cannot share a trial run at the gateway, which copies only keys.
     pub(crate) is_guarded: bool,
-    pub(crate) primary: Option<Slot>,
+    pub(crate) primary_slot: Option<Slot>,
     pub(crate) is_pipelined: bool,
 }
 
@@ -109,15 +109,16 @@ impl Steps<'_> {
     }
 
     pub(crate) fn send_after(&mut self, delay: Micros, step: Step, call: Rope, is_read: bool) {
-        let request = Request { step, call, is_read, sources: Vec::new(), delay, merge: None };
+        let request = Request { step, call, is_read, sources: Vec::new(), delay, merge_info: None };
         self.requests.push(request);
     }
 
     /// Queues a whole transaction across groups, which may share its commit with others on the same keys.
-    pub(crate) fn queue_mergeable(&mut self, call: Rope, merge: MergeInfo) {
-        let (step, merge) = (Step { slot: merge.slots[0], tag: 0 }, Some(Box::new(merge)));
+    pub(crate) fn queue_mergeable(&mut self, call: Rope, merge_info: MergeInfo) {
+        let (step, merge_info) =
+            (Step { slot: merge_info.slots[0], tag: 0 }, Some(Box::new(merge_info)));
         let (sources, delay) = (Vec::new(), Micros(0));
-        self.requests.push(Request { step, call, is_read: false, sources, delay, merge });
+        self.requests.push(Request { step, call, is_read: false, sources, delay, merge_info });
     }
 
     pub(crate) fn last_request(&mut self) -> Option<&mut Request> {

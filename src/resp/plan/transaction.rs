@@ -52,10 +52,10 @@ pub(crate) struct Transaction {
     /// The number of queued commands, with or without keys.
     pub(crate) command_count: usize,
     /// The commands without keys, each with its position in the transaction.
-    pub(crate) keyless: VecDeque<(usize, Vec<u8>)>,
-    /// The commands in `work` that only read the whole keyspace, such as `DBSIZE`, in the same form as `keyless`.
+    pub(crate) keyless_commands: VecDeque<(usize, Vec<u8>)>,
+    /// The commands in `work` that only read the whole keyspace, such as `DBSIZE`, in the same form as `keyless_commands`.
     pub(crate) keyspace_reads: Vec<(usize, Vec<u8>)>,
-    /// The size in bytes of `keyless` and `keyspace_reads` together.
+    /// The size in bytes of `keyless_commands` and `keyspace_reads` together.
     pub(crate) keyless_bytes: usize,
     /// The size in bytes of the queued long commands, whose buffers already count against the budget.
     pub(crate) long_command_bytes: usize,
@@ -130,7 +130,8 @@ impl Transaction {
         work.slots.truncate(work.key_counts.iter().sum());
         work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
         work.watched_keys = watched.to_vec();
-        work.traits |= Traits::TRANSACTION | Traits::DIRECT.only_if(!self.keyless.is_empty());
+        work.traits |=
+            Traits::TRANSACTION | Traits::DIRECT.only_if(!self.keyless_commands.is_empty());
         if work.slots.is_empty() && !work.calls.is_empty() {
             work.traits |= Traits::KEYLESS;
             work.slots.push(any_slot());
@@ -144,13 +145,13 @@ impl Transaction {
             && self.keyspace_reads.len() == self.keyed_work.key_counts.len()
         {
             (self.keyed_work, self.command_ids) = Default::default();
-            self.keyless.extend(self.keyspace_reads.drain(..));
-            self.keyless.make_contiguous().sort_by_key(|(place, _)| *place);
+            self.keyless_commands.extend(self.keyspace_reads.drain(..));
+            self.keyless_commands.make_contiguous().sort_by_key(|(place, _)| *place);
         }
     }
 
     pub(crate) fn into_exec(self, keyed_call: ExecCall, may_abort: bool) -> ExecProgress {
-        let (command_count, keyless_commands) = (self.command_count, self.keyless);
+        let (command_count, keyless_commands) = (self.command_count, self.keyless_commands);
         ExecProgress { command_count, answered_count: 0, keyless_commands, keyed_call, may_abort }
     }
 }

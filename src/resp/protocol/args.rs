@@ -73,7 +73,7 @@ impl<'a> Args<'a> {
     }
 
     /// Whether the argument at `position` equals this word, ignoring case.
-    pub(crate) fn is(self, position: usize, word: &str) -> bool {
+    pub(crate) fn is_word(self, position: usize, word: &str) -> bool {
         self.get(position).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()))
     }
 

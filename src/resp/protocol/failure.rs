@@ -37,7 +37,7 @@ pub(crate) enum Failure {
     /// The group is of a cluster version that does not know the call. Holds the group's reply.
     VersionTooOld(String),
     /// A regular Redis error reply, which is passed to the client unchanged.
-    Redis(Code, String),
+    Redis(ErrorClass, String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub(crate) enum Executed {
 
 /// The classes of error replies that the gateway tells apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Code {
+pub(crate) enum ErrorClass {
     /// The reply begins with `ERR`: sending the command again does not help.
     Invalid,
     /// An `ERR` for a call that the group cannot parse. Cluster version 4 returns it for newer transaction steps.
@@ -101,12 +101,12 @@ impl Failure {
         let code = match (Signal::read(text.as_bytes()), text.split(' ').next()) {
             (Some(Signal::SlotElsewhere { .. }), _) => return Self::SlotElsewhere,
             (Some(Signal::UnknownCommand { .. }), _) => return Self::VersionTooOld(text),
-            (Some(Signal::WrongType), _) => Code::WrongType,
-            (Some(Signal::MalformedCall), _) => Code::Malformed,
-            (_, Some("ERR")) => Code::Invalid,
-            (_, Some("TRYAGAIN" | "CLUSTERDOWN")) => Code::Outage,
-            (_, Some("UNCERTAIN")) => Code::Uncertain,
-            _ => Code::Other,
+            (Some(Signal::WrongType), _) => ErrorClass::WrongType,
+            (Some(Signal::MalformedCall), _) => ErrorClass::Malformed,
+            (_, Some("ERR")) => ErrorClass::Invalid,
+            (_, Some("TRYAGAIN" | "CLUSTERDOWN")) => ErrorClass::Outage,
+            (_, Some("UNCERTAIN")) => ErrorClass::Uncertain,
+            _ => ErrorClass::Other,
         };
         Self::Redis(code, text)
     }
@@ -115,26 +115,28 @@ impl Failure {
         Self::Unknown(Uncertainty::Partial(extent, Box::new(cause)))
     }
 
-    pub(crate) const fn code(&self) -> Code {
+    pub(crate) const fn code(&self) -> ErrorClass {
         match self {
             Self::Redis(code, _) => *code,
-            Self::Unknown(_) => Code::Uncertain,
-            Self::Rejected(Rejection::UnknownCommand) => Code::WrongType,
+            Self::Unknown(_) => ErrorClass::Uncertain,
+            Self::Rejected(Rejection::UnknownCommand) => ErrorClass::WrongType,
             Self::Rejected(Rejection::MemoryFull | Rejection::DiskFull)
-            | Self::Refused(Refusal::OverBudget | Refusal::NoScript) => Code::Other,
-            Self::Rejected(it) if it.is_outage() || matches!(it, Rejection::Closed) => Code::Outage,
+            | Self::Refused(Refusal::OverBudget | Refusal::NoScript) => ErrorClass::Other,
+            Self::Rejected(it) if it.is_outage() || matches!(it, Rejection::Closed) => {
+                ErrorClass::Outage
+            }
             Self::Rejected(_)
             | Self::VersionTooOld(_)
             | Self::Refused(
                 Refusal::TooManyRounds | Refusal::NoRegistry | Refusal::TooLargeToCommit,
-            ) => Code::Invalid,
-            Self::SlotElsewhere | Self::Refused(_) => Code::Outage,
+            ) => ErrorClass::Invalid,
+            Self::SlotElsewhere | Self::Refused(_) => ErrorClass::Outage,
         }
     }
 
     /// Whether nothing has run because a group or a key is unavailable for now.
     pub(crate) const fn is_outage(&self) -> bool {
-        matches!(self.code(), Code::Outage)
+        matches!(self.code(), ErrorClass::Outage)
     }
 
     /// Whether the group does not know the call. Use it only for calls that accept keys of any type, because the oldest
@@ -166,7 +168,7 @@ impl From<Refusal> for Failure {
 
 impl From<CommandError> for Failure {
     fn from(error: CommandError) -> Self {
-        Self::Redis(Code::Invalid, format!("ERR {error}"))
+        Self::Redis(ErrorClass::Invalid, format!("ERR {error}"))
     }
 }
 

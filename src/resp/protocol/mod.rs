@@ -19,7 +19,8 @@ pub(crate) use errors::{
     unknown_command, wrong_arity,
 };
 pub(crate) use failure::{
-    BAD_REPLY, CallResult, Code, Executed, Failure, Refusal, UNANSWERED_WRITE, reply_or_failure,
+    BAD_REPLY, CallResult, ErrorClass, Executed, Failure, Refusal, UNANSWERED_WRITE,
+    reply_or_failure,
 };
 pub(crate) use fields::{WriteFields, encode_request};
 pub(crate) use keys::{CROSS_SLOT, KeyError, declared_keys};

@@ -1,6 +1,6 @@
 //! The results of dispatching a command.
 
-use super::failure::{Code, Failure};
+use super::failure::{ErrorClass, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -44,7 +44,7 @@ impl From<Failure> for EarlyExit {
 
 impl From<String> for EarlyExit {
     fn from(error: String) -> Self {
-        Self::Failed(Failure::Redis(Code::Other, error))
+        Self::Failed(Failure::Redis(ErrorClass::Other, error))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::node::{Listener, NO_PASSWORD_SETTING};
 ///
 /// `is_expected`: the cluster has clients of Sentinel. Until then a subscriber to `*` receives only messages that
 /// clients publish.
-pub(crate) fn announce(
+pub(crate) fn announce_to_subscribers(
     cx: &mut Context,
     channel: &[u8],
     is_expected: bool,

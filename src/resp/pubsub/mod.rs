@@ -14,9 +14,9 @@ mod state;
 mod subscriptions;
 mod waiter;
 
-pub(crate) use announcing::announce;
+pub(crate) use announcing::announce_to_subscribers;
 pub(crate) use notifications::{event_letters, format_event_classes, parse_event_classes};
 pub(crate) use serving::BatchLimits;
 pub(crate) use state::PubSub;
 pub(crate) use subscriptions::{UNSUBSCRIBE_NAMES, route_shard_channels};
-pub(crate) use waiter::Format;
+pub(crate) use waiter::ReplyFormat;

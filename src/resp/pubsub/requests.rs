@@ -3,7 +3,7 @@
 use sunstar_wire::pubsub::{Answer, Audience, BATCH_BYTES_MAX, Batch, ToBroker};
 
 use super::state::PubSub;
-use super::waiter::{Format, Waiter};
+use super::waiter::{ReplyFormat, Waiter};
 use crate::connection::{
     Connection, Deferred, HeldMessage, IN_FLIGHT_COMMANDS_MAX, SHORT_COMMAND_MAX,
 };
@@ -58,7 +58,7 @@ impl PubSub {
 
     pub(crate) fn publish_held(&mut self, cx: &mut Context, message: HeldMessage) {
         let HeldMessage { reply, audience, batch } = message;
-        self.submit_to_broker(cx, audience, batch, Waiter::Command(reply, Format::Count));
+        self.submit_to_broker(cx, audience, batch, Waiter::Command(reply, ReplyFormat::Count));
     }
 
     /// Sends a batch to every gateway of the cluster, without waiting for responses.
@@ -84,7 +84,7 @@ impl PubSub {
         cx: &mut Context,
         state: &mut Connection,
         batch: Batch,
-        format: Format,
+        format: ReplyFormat,
     ) -> Verdict {
         let audience = if state.mode().proxies() { Audience::Cluster } else { Audience::Node };
         self.submit_command(cx, state, audience, batch, format)
@@ -109,7 +109,7 @@ impl PubSub {
         state: &mut Connection,
         audience: Audience,
         batch: Batch,
-        format: Format,
+        format: ReplyFormat,
     ) -> Verdict {
         let long_bytes = batch.long_message().map_or(0, |(.., message)| message.len());
         if batch.size() - long_bytes > BATCH_BYTES_MAX {
@@ -118,13 +118,13 @@ impl PubSub {
         if self.is_congested() {
             return cx.postpone(state);
         }
-        let format = if long_bytes > 0 { Format::LongMessageCount } else { format };
+        let format = if long_bytes > 0 { ReplyFormat::LongMessageCount } else { format };
         let waiter = Waiter::Command(state.begin_exclusive(cx.now), format);
         self.submit_to_broker(cx, audience, batch, waiter);
         Verdict::InFlight
     }
 
-    pub(crate) fn complete(
+    pub(crate) fn complete_request(
         &mut self,
         cx: &mut Context,
         inquiries: &mut Broadcasts,
@@ -140,7 +140,7 @@ impl PubSub {
             Waiter::Command(awaited, format) => {
                 cx.complete_deferred(&awaited, |_, writer| match answers {
                     Some(answers) => format.write(answers, writer),
-                    None if matches!(format, Format::LongMessageCount) => {
+                    None if matches!(format, ReplyFormat::LongMessageCount) => {
                         writer.error(LONG_MESSAGE_UNSUPPORTED);
                     }
                     None => writer.error(VERSION_TOO_OLD),

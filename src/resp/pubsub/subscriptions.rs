@@ -37,7 +37,7 @@ impl PubSub {
         }
     }
 
-    pub(crate) fn remove(&mut self, state: &mut Connection, kind: Kind, name: &[u8]) {
+    pub(crate) fn remove_subscription(&mut self, state: &mut Connection, kind: Kind, name: &[u8]) {
         let Some(own) = &mut state.subscriber else { return };
         if !own.names[kind as usize].remove(name) {
             return;
@@ -53,7 +53,10 @@ impl PubSub {
     /// Removes all of a connection's subscriptions, without sending confirmations.
     pub(crate) fn remove_all(&mut self, state: &mut Connection) {
         for kind in Kind::ALL {
-            state.channels(kind).iter().for_each(|name| self.remove(state, kind, name));
+            state
+                .channels(kind)
+                .iter()
+                .for_each(|name| self.remove_subscription(state, kind, name));
         }
     }
 
@@ -66,7 +69,7 @@ impl PubSub {
         for (name, connection) in gone {
             let state = cx.connections.get_mut(connection).filter(|it| !it.mode().proxies());
             let Some(state) = state else { continue };
-            self.remove(state, Kind::Shard, &name);
+            self.remove_subscription(state, Kind::Shard, &name);
             state.push(state.confirmation_writer(UNSUBSCRIBE_NAMES, Kind::Shard, Some(&name)));
             cx.outbox.to_flush.push(connection);
         }

@@ -16,7 +16,7 @@ const TOO_MANY_CLIENTS: &str =
 /// The party that waits for the broker's response.
 #[derive(Debug)]
 pub(crate) enum Waiter {
-    Command(Deferred, Format),
+    Command(Deferred, ReplyFormat),
     Broadcast(Box<Broadcast>),
     /// A command that is executed again, and then finds the answer in its `Prefetch`.
     Prefetch(Deferred),
@@ -33,7 +33,7 @@ pub(crate) struct SubscribeAck {
 }
 
 #[derive(Debug)]
-pub(crate) enum Format {
+pub(crate) enum ReplyFormat {
     Count,
     LongMessageCount,
     Names,
@@ -45,7 +45,7 @@ pub(crate) enum Format {
     ClientKill,
 }
 
-impl Format {
+impl ReplyFormat {
     pub(crate) fn write(&self, answers: &[Answer], writer: &mut Writer<'_>) {
         match self {
             Self::SubscriberCounts(channels) => {

@@ -31,7 +31,7 @@ impl Router {
             && !work.has(Traits::KEYLESS)
             && work.has_one_slot()
             && let Some(moved) =
-                work.slots.first().and_then(|&it| cx.redirect(state, it, work.mode()))
+                work.slots.first().and_then(|&it| cx.redirect(state, it, work.access_mode()))
         {
             return Err(cx.reject(state, command, &moved));
         }
@@ -95,7 +95,7 @@ impl Router {
     }
 
     /// Admits a command's work, and begins it.
-    pub(crate) fn execute(
+    pub(crate) fn execute_work(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -103,7 +103,7 @@ impl Router {
         work: Work,
     ) -> Verdict {
         match self.admit(cx, state, command, work.summary()) {
-            Ok(plan) => self.begin(cx, state, command, Shape::Raw, plan, work),
+            Ok(plan) => self.begin_work(cx, state, command, Shape::Raw, plan, work),
             Err(verdict) => verdict,
         }
     }
@@ -112,7 +112,7 @@ impl Router {
     ///
     /// # Panics
     /// If the route needs no call, or needs the command itself, as waits at the gateway and keyspace scans do.
-    pub(crate) fn begin(
+    pub(crate) fn begin_work(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,

@@ -14,7 +14,7 @@ use sunstar_client::Rejection;
 use sunstar_txn::coordinator::Method;
 use sunstar_txn::{Answer, ReadKeys, Step as Kind, TRACK_READS_PREFIX};
 
-use super::commit::{Clients, Commit, Coordination};
+use super::commit::{Commit, CommitClients, Coordination};
 use super::stamped_read::{ReadOutcome, StampedRead};
 use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
@@ -29,7 +29,7 @@ use crate::protocol::{BAD_REPLY, CallResult, Failure, Refusal, Rope, UNANSWERED_
 pub(super) struct AtomicJob {
     shared: Rc<Coordination>,
     plan: Plan,
-    shape: Shape,
+    reply_shape: Shape,
     work: Work,
     phase: Phase,
     /// The work's outcome, from when it is known until it becomes the reply.
@@ -71,11 +71,11 @@ impl AtomicJob {
     pub(super) const fn already_sent(
         shared: Rc<Coordination>,
         plan: Plan,
-        shape: Shape,
+        reply_shape: Shape,
         work: Work,
     ) -> Self {
         let (phase, was_misrouted) = (Phase::Tentative, false);
-        Self { shared, plan, shape, work, phase, outcome: None, reply: None, was_misrouted }
+        Self { shared, plan, reply_shape, work, phase, outcome: None, reply: None, was_misrouted }
     }
 
     /// Returns the command's outcome, if it is known and `finish` has not yet turned it into the reply.
@@ -107,12 +107,13 @@ impl AtomicJob {
         let (call, work) = (self.work.call_with_prefix(self.call_prefix()), &mut self.work);
         let is_delegated = sharing == Sharing::ScriptInGroup;
         let method = if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
-        let primary = work.primary_slot;
+        let primary_slot = work.primary_slot;
         if sharing != Sharing::Never {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
-            let is_guarded = primary.is_some() || !work.watched_keys.is_empty();
+            let is_guarded = primary_slot.is_some() || !work.watched_keys.is_empty();
             let is_pipelined = self.plan.is_pipelined();
-            let merge = MergeInfo { slots, sources, method, is_guarded, primary, is_pipelined };
+            let merge =
+                MergeInfo { slots, sources, method, is_guarded, primary_slot, is_pipelined };
             steps.queue_mergeable(call, merge);
             self.phase = Phase::SharedCommit;
             return;
@@ -120,12 +121,17 @@ impl AtomicJob {
         work.calls = Rope::default();
         // A command on the whole keyspace needs a primary slot, because slot ranges are prepared only through the primary.
         let is_wide = work.has_trait(Traits::KEYSPACE);
-        let primary = primary.or(is_wide.then(|| self.shared.most_contested_slot(&work.slots)));
+        let primary_slot =
+            primary_slot.or(is_wide.then(|| self.shared.most_contested_slot(&work.slots)));
         let (call, how) = (
             (work.sources.call_prefix(), call),
-            (method, work.waiting_since.map_or(Clients::OneClient, Clients::WokenClient)),
+            (
+                method,
+                work.waiting_since.map_or(CommitClients::OneClient, CommitClients::WokenClient),
+            ),
         );
-        let commit = Commit::begin(self.shared.clone(), call, (&work.slots, primary), how, steps);
+        let commit =
+            Commit::begin(self.shared.clone(), call, (&work.slots, primary_slot), how, steps);
         self.phase = Phase::Committing(Box::new(commit));
     }
 
@@ -246,6 +252,8 @@ impl MultiStep for AtomicJob {
         if self.was_misrouted && self.work.has_trait(Traits::ANY_KEYS) {
             state.batch.mark_multi_group();
         }
-        self.reply.take().or_else(|| Some(state.outcome_to_reply(self.shape, self.outcome.take()?)))
+        self.reply
+            .take()
+            .or_else(|| Some(state.outcome_to_reply(self.reply_shape, self.outcome.take()?)))
     }
 }

@@ -6,7 +6,7 @@ use super::commit::Coordination;
 use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{CallKind, ExecReply, Plan, Route, SplitCommand, Step, Steps, Work};
-use crate::protocol::{CROSS_SLOT, CallResult, Code, Failure, Rope};
+use crate::protocol::{CROSS_SLOT, CallResult, ErrorClass, Failure, Rope};
 
 #[derive(Debug)]
 pub(super) struct MultiSlotJob {
@@ -46,7 +46,9 @@ impl MultiSlotJob {
         self.command = SplitCommand::new(work);
         match &mut self.command {
             Some(split) => split.send_next(self.can_throttle, steps),
-            None => self.outcome = Some(Err(Failure::Redis(Code::Other, CROSS_SLOT.to_owned()))),
+            None => {
+                self.outcome = Some(Err(Failure::Redis(ErrorClass::Other, CROSS_SLOT.to_owned())));
+            }
         }
     }
 }
@@ -80,7 +82,7 @@ impl MultiStep for MultiSlotJob {
             Some(outcome) => state.outcome_to_reply(self.reply_shape, outcome),
             None => {
                 match self.command.take().expect("it was sent whole, or split").into_replies() {
-                    joined if self.reply_shape == Shape::Partial => {
+                    joined if self.reply_shape == Shape::PartialExec => {
                         state.store_exec_replies(joined.map(Some))
                     }
                     Ok(replies) if self.reply_shape == Shape::Transaction => {

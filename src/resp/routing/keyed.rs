@@ -113,7 +113,7 @@ impl Router {
             Ok(Plan { route: Route::Wait(WaitSite::Gateway), .. }) => {
                 self.advance_wait(cx, state, &BlockingCommand::parse(state, called, args))
             }
-            Ok(plan) => self.begin(cx, state, called, Shape::Raw, plan, work),
+            Ok(plan) => self.begin_work(cx, state, called, Shape::Raw, plan, work),
             Err(verdict) => verdict,
         }
     }

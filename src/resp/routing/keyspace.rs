@@ -61,7 +61,7 @@ impl Router {
                 let flush = LegacyFlush::new(atomic, job, later.requests);
                 self.send_requests(cx, state, command, reach, flush, steps.requests)
             }
-            _ => self.begin(cx, state, command, Shape::Raw, plan, work),
+            _ => self.begin_work(cx, state, command, Shape::Raw, plan, work),
         }
     }
 }

@@ -45,9 +45,14 @@ impl Router {
         let number = self.next_job_id;
         self.next_job_id += 1;
         let (database, batch_len) = (state.modes.database, state.batch.used_slots.len());
-        let (mode, is_answered) = (state.mode(), false);
-        let mut in_flight =
-            RunningJob { mode, database, is_answered, batch_len, ..RunningJob::new(job, pending) };
+        let (redis_mode, is_answered) = (state.mode(), false);
+        let mut in_flight = RunningJob {
+            redis_mode,
+            database,
+            is_answered,
+            batch_len,
+            ..RunningJob::new(job, pending)
+        };
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
         if in_flight.pending_steps == 0 {
             let reply = in_flight.finish(state);
@@ -87,7 +92,7 @@ impl Router {
             .or_else(|| self.promote_script(number, step, pending))
             .expect("a step is awaited");
         in_flight.pending_steps -= 1;
-        let mut steps = cx.new_steps(in_flight.mode, in_flight.database);
+        let mut steps = cx.new_steps(in_flight.redis_mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
         let is_tracking = state.is_some_and(|state| state.tracking.is_some());
         let burst = state.map(|state| &state.batch.used_slots);
@@ -118,7 +123,7 @@ impl Router {
         let mut multi_steps = std::mem::take(&mut self.running_jobs);
         for (&number, in_flight) in &mut multi_steps {
             let (mut steps, pending) =
-                (cx.new_steps(in_flight.mode, in_flight.database), in_flight.pending);
+                (cx.new_steps(in_flight.redis_mode, in_flight.database), in_flight.pending);
             steps.in_flight = in_flight.pending_steps;
             in_flight.job.review_outages(&mut steps);
             let requests = steps.requests;
@@ -160,7 +165,7 @@ impl Router {
     ) {
         while let Some(request) = requests.pop() {
             let step = request.step;
-            if request.merge.is_some() {
+            if request.merge_info.is_some() {
                 self.merger.add(cx, number, request, pending);
             } else if request.delay > Micros(0) {
                 self.delayed_steps
@@ -168,7 +173,7 @@ impl Router {
                     .or_default()
                     .push((number, request, pending));
             } else if let Err(error) = submit_request(cx, number, request, pending) {
-                let mut steps = cx.new_steps(in_flight.mode, in_flight.database);
+                let mut steps = cx.new_steps(in_flight.redis_mode, in_flight.database);
                 steps.in_flight = in_flight.pending_steps + requests.len();
                 in_flight.handle(step, Err(error), &mut steps);
                 requests.extend(steps.requests);

@@ -33,20 +33,28 @@ pub(crate) struct ReadAhead<J> {
     pub(super) job: J,
     window: ReadAheadWindow,
     /// The reads that `job` has not asked for yet, with their outcomes once those have come.
-    reads: BTreeMap<Slot, Option<CallResult>>,
+    prefetched: BTreeMap<Slot, Option<CallResult>>,
     /// The slot that `job` has asked for last.
     wanted_slot: Slot,
     /// The last slot that was read ahead; `None` if no slot range follows.
     last_slot: Option<Slot>,
-    consumed: usize,
+    consumed_outcomes: usize,
     /// Whether `job` has ended, perhaps by an error.
     is_done: bool,
 }
 
 impl<J> ReadAhead<J> {
     pub(crate) fn new(job: J, window: ReadAheadWindow) -> Self {
-        let (reads, wanted_slot, consumed, is_done) = Default::default();
-        Self { job, window, reads, wanted_slot, last_slot: Some(wanted_slot), consumed, is_done }
+        let (prefetched, wanted_slot, consumed_outcomes, is_done) = Default::default();
+        Self {
+            job,
+            window,
+            prefetched,
+            wanted_slot,
+            last_slot: Some(wanted_slot),
+            consumed_outcomes,
+            is_done,
+        }
     }
 
     /// Repeats the command's `request` for the following slot ranges, until the window is full.
@@ -55,17 +63,17 @@ impl<J> ReadAhead<J> {
         let has_wrapped = slot < std::mem::replace(&mut self.wanted_slot, slot);
         self.last_slot =
             if has_wrapped { Some(slot) } else { self.last_slot.map(|it| it.max(slot)) };
-        self.reads.extract_if(..slot, |_, outcome| outcome.is_some()).for_each(drop);
+        self.prefetched.extract_if(..slot, |_, outcome| outcome.is_some()).for_each(drop);
         let window = match self.window {
             ReadAheadWindow::All => SLOT_COUNT.into(),
             ReadAheadWindow::Fixed(_) if steps.free_budget == 0 => 0,
             ReadAheadWindow::Fixed(runs) => runs,
-            ReadAheadWindow::Growing => self.consumed - 1,
+            ReadAheadWindow::Growing => self.consumed_outcomes - 1,
         };
-        while let Some(last) = self.last_slot.filter(|_| self.reads.len() < window) {
+        while let Some(last) = self.last_slot.filter(|_| self.prefetched.len() < window) {
             self.last_slot = steps.next_slot_range(last);
-            if let Some(slot) = self.last_slot.filter(|it| !self.reads.contains_key(it)) {
-                self.reads.insert(slot, None);
+            if let Some(slot) = self.last_slot.filter(|it| !self.prefetched.contains_key(it)) {
+                self.prefetched.insert(slot, None);
                 steps.send(Step { slot, ..request.step }, request.call.clone(), true);
             }
         }
@@ -79,20 +87,22 @@ impl<J: MultiStep> MultiStep for ReadAhead<J> {
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        if let Some(kept) = self.reads.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH_TAG) {
+        if let Some(kept) =
+            self.prefetched.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH_TAG)
+        {
             *kept = Some(outcome);
             return Ok(());
         }
         let mut next = Some((step, outcome));
         while let Some((step, outcome)) = next.take() {
             let before = steps.requests.len();
-            self.consumed += 1;
+            self.consumed_outcomes += 1;
             let result = self.job.take(step, outcome, steps);
             self.is_done = steps.requests.len() == before;
             result?;
             let is_repeatable = |it: &mut Request| !self.is_done && it.step.tag != NO_PREFETCH_TAG;
             let Some(request) = steps.requests.pop_if(is_repeatable) else { break };
-            let read = self.reads.remove(&request.step.slot);
+            let read = self.prefetched.remove(&request.step.slot);
             self.fill_window(&request, steps);
             match read {
                 Some(outcome) => next = outcome.map(|it| (request.step, it)),

@@ -10,8 +10,8 @@ use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, Step, Steps};
 use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, Verdict};
 
-pub(crate) const READ: &[u8] = b"REGISTRY_RO";
-pub(crate) const WRITE: &[u8] = b"REGISTRY";
+pub(crate) const READ_COMMAND: &[u8] = b"REGISTRY_RO";
+pub(crate) const WRITE_COMMAND: &[u8] = b"REGISTRY";
 
 #[derive(Debug)]
 pub(crate) struct RegistryCall {
@@ -61,7 +61,11 @@ impl Router {
     ) -> Verdict {
         let job = RegistryCall { answers_client, outcome: None };
         self.begin_multi_step(cx, state, AccessMode::Exclusive, job, |steps| {
-            steps.send(Step { slot: Slot::default(), tag: 0 }, call_of(words), words[0] == READ);
+            steps.send(
+                Step { slot: Slot::default(), tag: 0 },
+                call_of(words),
+                words[0] == READ_COMMAND,
+            );
         })
     }
 }

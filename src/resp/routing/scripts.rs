@@ -72,7 +72,7 @@ impl Router {
             _ => {
                 let call = build_call(cx.calls.buffer.clone(), args);
                 let work = Work::single(call, slots.to_vec(), traits).with_source(source);
-                self.begin(cx, state, command, Shape::Raw, plan, work)
+                self.begin_work(cx, state, command, Shape::Raw, plan, work)
             }
         }
     }
@@ -159,14 +159,14 @@ impl Router {
         let ScriptEntry { sent_script, mut call, slots } =
             std::mem::take(self.local_scripts.find(number, step)?);
         self.local_scripts.release(step.tag);
-        let SentScript { source, call_offset, plan, redis_mode: mode, database, batch_len, .. } =
+        let SentScript { source, call_offset, plan, redis_mode, database, batch_len, .. } =
             sent_script?;
         call.drain(..call_offset);
         let traits = Traits::ANY_KEYS | Traits::READS.only_if(plan.access.mode == AccessMode::Read);
         let work = Work::single(call.into(), slots, traits).with_source(source);
         let job = AtomicJob::already_sent(self.coordination.clone(), plan, Shape::Raw, work);
         Some(RunningJob {
-            mode,
+            redis_mode,
             database,
             pending_steps: 1,
             is_answered: false,

@@ -114,7 +114,7 @@ pub(crate) struct RunningJob {
     pub(super) job: Box<dyn MultiStep>,
     /// The client's command, to which the steps belong.
     pub(super) pending: Pending,
-    pub(super) mode: RedisMode,
+    pub(super) redis_mode: RedisMode,
     pub(super) database: u8,
     pub(super) pending_steps: usize,
     pub(super) last_failure: Option<Failure>,
@@ -128,11 +128,11 @@ pub(crate) struct RunningJob {
 impl RunningJob {
     /// A job that no client waits for, without steps in flight.
     pub(super) fn new(job: impl MultiStep + 'static, pending: Pending) -> Self {
-        let (job, mode, is_answered) = (Box::new(job), RedisMode::Plain, true);
+        let (job, redis_mode, is_answered) = (Box::new(job), RedisMode::Plain, true);
         Self {
             job,
             pending,
-            mode,
+            redis_mode,
             database: 0,
             pending_steps: 0,
             last_failure: None,

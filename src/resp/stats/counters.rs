@@ -82,7 +82,7 @@ pub struct CrossGroupTotals {
     /// Transactions across groups that have committed.
     pub committed: u64,
     /// Pipelined commands that were kept in order between slots, also within one group.
-    pub pipelined: u64,
+    pub ordered_commands: u64,
     /// Reads across groups that needed no lock.
     pub reads: u64,
     /// How often a transaction or locked batch hit a lock, or a transaction was aborted as abandoned.
@@ -186,7 +186,7 @@ impl Statistics {
         match shape {
             Shape::Value if applied.effect == Effect::Done => self.hits += 1,
             Shape::Value => self.misses += 1,
-            Shape::Raw | Shape::Transaction | Shape::Partial | Shape::Step { .. } => {
+            Shape::Raw | Shape::Transaction | Shape::PartialExec | Shape::Step { .. } => {
                 // After a wait for a lock, the number is the negative marker `Applied::SERVED` instead of hit and miss
                 // counts.
                 self.add_lookups(applied.number.max(0));

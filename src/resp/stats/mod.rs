@@ -10,5 +10,5 @@ pub(crate) use counters::CommandCounters;
 pub use counters::{CommandTotals, CrossGroupTotals, GatewayTotals};
 pub(crate) use latency::{Latencies, LatencyEvent, Timing};
 pub(crate) use recorder::Stats;
-pub(crate) use report::{BlockingCounts, PubSubCounts, Report, TrackingCounts};
+pub(crate) use report::{BlockingCounts, PubSubCounts, StatsReport, TrackingCounts};
 pub(crate) use slow_log::SlowCommand;

@@ -19,7 +19,7 @@ pub(crate) struct Stats {
     pub(crate) latencies: Latencies,
     /// The most bytes of state that the node was seen to hold.
     pub(crate) peak_bytes: u64,
-    /// The counter behind `CrossGroupTotals::pipelined`. `CONFIG RESETSTAT` leaves it alone.
+    /// The counter behind `CrossGroupTotals::ordered_commands`. `CONFIG RESETSTAT` leaves it alone.
     pub(crate) ordered_commands: u64,
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct TrackingCounts {
 
 /// One core's counters and gauges, for `INFO`.
 #[derive(Clone, Debug)]
-pub(crate) struct Report {
+pub(crate) struct StatsReport {
     pub(crate) statistics: Statistics,
     /// The keys, memory and log of the core's replicas.
     pub(crate) node_stats: NodeStats,
@@ -37,7 +37,7 @@ pub(crate) struct Report {
     /// The largest input buffer and the largest unread output of any client, in bytes.
     pub(crate) max_buffers: (usize, usize),
     /// Clients that watch keys, and how many keys these are.
-    pub(crate) watches: (usize, usize),
+    pub(crate) watch_counts: (usize, usize),
     pub(crate) tracking: TrackingCounts,
     pub(crate) blocking_counts: BlockingCounts,
     pub(crate) pubsub: PubSubCounts,
@@ -47,7 +47,7 @@ pub(crate) struct Report {
     pub(crate) scripts: [usize; 3],
 }
 
-impl Report {
+impl StatsReport {
     pub(crate) fn merged_with(mut self, other: Self) -> Self {
         self.statistics.add(&other.statistics);
         self.node_stats.add(&other.node_stats);
@@ -57,7 +57,10 @@ impl Report {
         self.client_bytes += other.client_bytes;
         self.max_buffers.0 = self.max_buffers.0.max(other.max_buffers.0);
         self.max_buffers.1 = self.max_buffers.1.max(other.max_buffers.1);
-        self.watches = (self.watches.0 + other.watches.0, self.watches.1 + other.watches.1);
+        self.watch_counts = (
+            self.watch_counts.0 + other.watch_counts.0,
+            self.watch_counts.1 + other.watch_counts.1,
+        );
         self.tracking.clients += other.tracking.clients;
         self.tracking.keys += other.tracking.keys;
         self.tracking.readers += other.tracking.readers;

@@ -23,7 +23,7 @@ use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::readers::Readers;
-use crate::connection::{Connection, Execution, Pending, Shape, Tracking, WaitPhase};
+use crate::connection::{Connection, ExecutionInfo, Pending, Shape, Tracking, WaitPhase};
 use crate::context::{Context, MessageBody, Output};
 use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
@@ -89,7 +89,7 @@ impl Tracker {
         &self,
         pending: &Pending,
         outcome: &Outcome<'_>,
-    ) -> Option<Execution> {
+    ) -> Option<ExecutionInfo> {
         if self.clients.is_empty() {
             return None;
         }
@@ -97,7 +97,7 @@ impl Tracker {
         let Place { group, index, position } = applied.place;
         let log_position =
             (pending.access.mode == AccessMode::Write).then_some((group, index, position));
-        Some(Execution { log_position, reports_changes: self.receives_changes(group) })
+        Some(ExecutionInfo { log_position, reports_changes: self.receives_changes(group) })
     }
 
     /// Handles the changes that this core's reactor reports, and passes them to the other cores that have tracking clients.
@@ -310,7 +310,7 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
     let Some(tracking) = &mut state.tracking else { return };
     // `NOLOOP` does not silence a flush, which a transaction may contain.
     let may_flush = !pending.command.id.is_keyed()
-        || matches!(pending.shape, Shape::Partial | Shape::Step { .. });
+        || matches!(pending.shape, Shape::PartialExec | Shape::Step { .. });
     if tracking.no_loop && !may_flush {
         return;
     }
@@ -324,7 +324,11 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
 }
 
 /// Records for a tracking client that a group has executed one call of its command.
-pub(crate) fn record_executed(cx: &mut Context, client: ConnectionId, outcome: Option<Execution>) {
+pub(crate) fn record_executed(
+    cx: &mut Context,
+    client: ConnectionId,
+    outcome: Option<ExecutionInfo>,
+) {
     if let Some(outcome) = outcome
         && let Some(state) = cx.connections.get_mut(client)
         && let Some(tracking) = &mut state.tracking

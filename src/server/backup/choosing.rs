@@ -8,7 +8,7 @@ use sunstar_placement::{BackupCandidates, BackupName, Criteria};
 
 use super::arguments;
 use super::progress::{format_time, log};
-use super::reading::{self, Selector, Validity, VerifiedBackup};
+use super::reading::{self, BackupValidity, Selector, VerifiedBackup};
 use super::store::Store;
 use super::summary::Summary;
 
@@ -21,7 +21,7 @@ pub(super) struct SelectedBackup {
 }
 
 /// Selects and reads a backup. Skips damaged backups, but fails on store errors, lest an outage select older data.
-pub(super) fn select(
+pub(super) fn select_backup(
     matches: &ArgMatches,
     store: &Store,
     query: Criteria,
@@ -55,7 +55,11 @@ pub(super) fn select(
         latest.is_none_or(|it| name.time <= BackupName::format_time(&format_time(it)))
     };
     let runs = reading::read_ids(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
-    let query = Criteria { source, resumed: query.resumed.filter(|_| latest.is_none()), ..query };
+    let query = Criteria {
+        source,
+        resumed_backup: query.resumed_backup.filter(|_| latest.is_none()),
+        ..query
+    };
     let BackupCandidates { backups: runs, cluster, warning } =
         query.candidates(&runs).map_err(Failure::general)?;
     if let Some(warning) = &warning {
@@ -72,11 +76,11 @@ pub(super) fn select(
             Err(failure) => failure,
         };
         let why = match reading::verify_backup(&run)? {
-            Validity::Invalid(why) => why,
-            Validity::Valid { time, .. } if latest.is_some_and(|it| it < time) => {
+            BackupValidity::Invalid(why) => why,
+            BackupValidity::Valid { time, .. } if latest.is_some_and(|it| it < time) => {
                 format!("its cut is of {}", format_time(time))
             }
-            Validity::Valid { .. } => return Err(failure),
+            BackupValidity::Valid { .. } => return Err(failure),
         };
         log(&format!("warning: passing over {location}: {why}"));
         passed_over.push((location, why));

@@ -164,7 +164,8 @@ fn spool_snapshot(
     };
     let store = arguments::open_store(matches, location)?;
     // The RDB file is written in slot order, so all slots must be unpacked at once.
-    let (backup, origin) = choosing::select(matches, &store, Criteria::default(), Some(u64::MAX))?;
+    let (backup, origin) =
+        choosing::select_backup(matches, &store, Criteria::default(), Some(u64::MAX))?;
     Ok((backup.scratch.into_spool(), backup.point, Some(origin)))
 }
 

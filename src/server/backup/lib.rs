@@ -85,8 +85,12 @@ pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, arguments::backup_location(matches))?;
-    let (mut backup, origin) =
-        choosing::select(matches, &store, Criteria::default(), arguments::scratch_max(matches))?;
+    let (mut backup, origin) = choosing::select_backup(
+        matches,
+        &store,
+        Criteria::default(),
+        arguments::scratch_max(matches),
+    )?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
     let VerifiedBackup { identity, point, restore_times, bytes_read, metadata, .. } = backup;
     let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;

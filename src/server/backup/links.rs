@@ -24,7 +24,7 @@ use sunstar_remote::master::MasterClient;
 use sunstar_tls::Stream;
 use sunstar_wire::WireError;
 use sunstar_wire::client::{Outcome, encode_map_request, parse_reply};
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan_frame};
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar_wire::map::{ClusterView, parse_map_reply};
 
@@ -311,7 +311,7 @@ impl Link {
     ) -> io::Result<T> {
         let (mut buffer, begun) = (AlignedBuf::new(), now());
         loop {
-            match scan(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
+            match scan_frame(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
                 Scanned::Frame(frame) if is_busy_notice(&frame) => {
                     if begun.elapsed() >= BUSY_WAIT_MAX {
                         return Err(io::Error::other("a group is busy with a long command"));

@@ -72,7 +72,7 @@ fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
     Ok(StoredBackup { location: run.to_string(), identity })
 }
 
-pub(super) enum Validity {
+pub(super) enum BackupValidity {
     /// The backup is intact. Holds the time of its last restore point and its source cluster.
     Valid { time: WallTime, cluster: ClusterId },
     /// The backup is damaged or unfinished, for the given reason.
@@ -80,7 +80,7 @@ pub(super) enum Validity {
 }
 
 /// Reads every part and verifies checksums, order and slot hashes. A store failure is an error, not a verdict.
-pub(super) fn verify_backup(store: &Store) -> Result<Validity, Failure> {
+pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
     let (mut chain, mut last) = (Verifier::default(), None);
     let listing = store.list()?;
     // A "not found" error counts as damage only if the store's listing also lacks a backup file.
@@ -91,7 +91,7 @@ pub(super) fn verify_backup(store: &Store) -> Result<Validity, Failure> {
     for (download, number) in download_parts(store, 0..listing.expected_parts) {
         let part = match download {
             Err(error) if !is_damage(error.kind) => return Err(outage_error(&error)),
-            Err(error) => return Ok(Validity::Invalid(error.cause)),
+            Err(error) => return Ok(BackupValidity::Invalid(error.cause)),
             Ok(download) => download.part,
         };
         match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.is_restoring))) {
@@ -100,13 +100,15 @@ pub(super) fn verify_backup(store: &Store) -> Result<Validity, Failure> {
                 let cause = damage_message(store, number, &damage);
                 return Err(Failure::general(format!("{cause}; use a newer release")));
             }
-            Err(damage) => return Ok(Validity::Invalid(damage_message(store, number, &damage))),
+            Err(damage) => {
+                return Ok(BackupValidity::Invalid(damage_message(store, number, &damage)));
+            }
         }
     }
     Ok(match last {
-        None => Validity::Invalid("it is unfinished".to_owned()),
-        Some((_, true)) => Validity::Invalid(format!("it {MID_RESTORE_WARNING}")),
-        Some((time, false)) => Validity::Valid { time, cluster: chain.identity().cluster },
+        None => BackupValidity::Invalid("it is unfinished".to_owned()),
+        Some((_, true)) => BackupValidity::Invalid(format!("it {MID_RESTORE_WARNING}")),
+        Some((time, false)) => BackupValidity::Valid { time, cluster: chain.identity().cluster },
     })
 }
 

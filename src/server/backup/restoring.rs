@@ -59,7 +59,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     };
     let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
-        choosing::select(matches, &store, query, arguments::scratch_max(matches))?;
+        choosing::select_backup(matches, &store, query, arguments::scratch_max(matches))?;
     let is_newest =
         origin.is_scheduled() && arguments::restore_point_choice(matches) == Selector::Newest;
     let suffix = if is_newest { NEWEST_BACKUP_SUFFIX } else { "" };
@@ -207,8 +207,8 @@ impl TargetCluster {
     fn backup_criteria(&mut self) -> Result<Criteria, Failure> {
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
         let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
-        let resumed = id.and_then(|it| u64::from_str_radix(it, 16).ok());
-        Ok(Criteria { source: None, target: Some(self.client.cluster()), resumed })
+        let resumed_backup = id.and_then(|it| u64::from_str_radix(it, 16).ok());
+        Ok(Criteria { source: None, target_cluster: Some(self.client.cluster()), resumed_backup })
     }
 
     /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).

@@ -14,7 +14,7 @@ use super::store::Store;
 const CONCURRENCY_MAX: usize = 16;
 
 /// An upload slower than this halves the concurrency. Otherwise uploads sharing a slow link would all time out.
-const SLOW_UPLOAD: Duration = Duration::from_secs(4);
+const SLOW_UPLOAD_THRESHOLD: Duration = Duration::from_secs(4);
 
 /// A destination for backup parts. Both methods return the bytes stored since the last call to either.
 pub(super) trait Sink {
@@ -60,8 +60,11 @@ impl Uploads {
                     // Wait for all uploads before reporting the failure, because the backup may be deleted next.
                     self.in_flight.drain(..).for_each(|it| drop(it.join()));
                 })?;
-            let window =
-                if took < SLOW_UPLOAD { self.concurrency + 1 } else { self.concurrency / 2 };
+            let window = if took < SLOW_UPLOAD_THRESHOLD {
+                self.concurrency + 1
+            } else {
+                self.concurrency / 2
+            };
             self.concurrency = window.clamp(1, CONCURRENCY_MAX);
             stored += bytes;
         }
@@ -103,7 +106,10 @@ mod tests {
     use crate::outage::RetryPolicy;
 
     /// Uploads 40 backup files to a directory. Returns the bytes reported and the number of files found afterwards.
-    fn upload(directory: &tempfile::TempDir, order: UploadOrder) -> (Result<u64, String>, u64) {
+    fn upload_test_files(
+        directory: &tempfile::TempDir,
+        order: UploadOrder,
+    ) -> (Result<u64, String>, u64) {
         let location = directory.path().to_str().unwrap();
         let store = Store::open(location, &RetryPolicy::with_timeout(Duration::MAX));
         let mut uploads = Uploads::new(store.unwrap(), order);
@@ -114,7 +120,7 @@ mod tests {
     #[test]
     fn all_parts_are_stored_and_counted_after_a_sync() {
         for order in [UploadOrder::Sequential, UploadOrder::Concurrent] {
-            assert_eq!(upload(&tempfile::tempdir().unwrap(), order), (Ok(400), 40));
+            assert_eq!(upload_test_files(&tempfile::tempdir().unwrap(), order), (Ok(400), 40));
         }
     }
 
@@ -122,7 +128,7 @@ mod tests {
     fn in_strict_order_no_part_follows_one_that_failed() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join(sunstar_backup::file_name(20)), "foreign").unwrap();
-        let (result, parts) = upload(&directory, UploadOrder::Sequential);
+        let (result, parts) = upload_test_files(&directory, UploadOrder::Sequential);
         assert!(result.unwrap_err().contains("20.backup does not hold what was written"));
         assert_eq!(parts, 21);
     }

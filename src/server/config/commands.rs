@@ -11,7 +11,7 @@ use super::Config;
 use super::layers::Layers;
 use super::machine::Machine;
 use super::membership::{InitialCluster, Membership};
-use super::sources::{add_environment, add_file, collect, config_flag, setting_flags};
+use super::sources::{add_environment, add_file, collect_layers, config_flag, setting_flags};
 
 pub(crate) fn command() -> Command {
     parent_command("config", "Check a configuration file, or show the effective settings")
@@ -66,7 +66,7 @@ pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<Ex
 }
 
 pub(crate) fn print_config(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let layers = collect(file, matches)?;
+    let layers = collect_layers(file, matches)?;
     let config = Config::from_layers(&layers, &Machine::detect())?;
     print!("{}", config.to_toml(&layers));
     Ok(ExitCode::SUCCESS)

@@ -186,7 +186,10 @@ impl Layers {
     }
 
     /// Returns the settings whose file value changed in `newer` but is overridden, each with the overriding source.
-    pub(crate) fn overridden(&self, newer: &Self) -> impl Iterator<Item = (&'static str, Origin)> {
+    pub(crate) fn overridden_settings(
+        &self,
+        newer: &Self,
+    ) -> impl Iterator<Item = (&'static str, Origin)> {
         let files = self.file_values.iter().zip(&newer.file_values);
         SETTINGS.iter().zip(files).filter_map(|(setting, (before, now))| {
             let RawValue { text, origin } = newer.get(setting.name);

@@ -5,7 +5,7 @@ use super::layers::{ConfigError, Layers};
 use super::settings::Settings;
 use crate::base::NodeId;
 use crate::io::{Founders, InitialLaneCounts, InitialState, NodeConfig, read_identity};
-use crate::placement::{GROUPS_MAX, NodeInfo, REPLICAS, ShardMap};
+use crate::placement::{DEFAULT_REPLICAS, GROUPS_MAX, NodeInfo, ShardMap};
 
 /// How a node became a member of its cluster.
 #[derive(Clone, Debug)]
@@ -159,7 +159,7 @@ fn resolve_lanes(
             )
         } else {
             format!(
-                "a new cluster's groups have {REPLICAS} replicas, and so at most {REPLICAS} lanes: lower it. With more \
+                "a new cluster's groups have {DEFAULT_REPLICAS} replicas, and so at most {DEFAULT_REPLICAS} lanes: lower it. With more \
                  --replicas, `sunstar ctl join --lanes {count}` adds such a group later"
             )
         });

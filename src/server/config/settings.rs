@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use super::types::{
     ADDRESS_LIST, ADDRESS_PAIR, ADMIN_ADDRESS, ARGUMENT_SIZE, BOOLEAN, BYTE_SIZE, CLUSTER_VERSION,
-    COMMAND_IDS, COMMAND_SIZE, CPUS, Choice, GROUP_BYTES, IO_BACKEND, IntRange,
-    LISTEN_ADDRESS_OR_NONE, LISTEN_ADDRESSES, LISTENER, LOG_FILTER, MEMORY_SIZE, Millis, NODE_ID,
-    NODE_LIST, Optional, OrDefault, PATH, PORT_KINDS, REACTOR_BACKEND, REPLICAS, SECONDS,
-    SEGMENT_SIZE, SettingType, TEXT, TomlType, ZONE, ZONE_OR_ANY,
+    COMMAND_IDS, COMMAND_SIZE, CPUS, Choice, GROUP_BYTES, IO_BACKEND, IntRange, LISTEN_ADDRESS,
+    LISTEN_ADDRESS_OR_NONE, LISTEN_ADDRESSES, LOG_FILTER, MEMORY_SIZE, Millis, NODE_ID, NODE_LIST,
+    Optional, OrDefault, PATH, PORT_KINDS, REACTOR_BACKEND, REPLICAS, SECONDS, SEGMENT_SIZE,
+    SettingType, TEXT, TomlType, ZONE, ZONE_OR_ANY,
 };
 use crate::base::limits::CORES_MAX;
 use crate::base::{GroupId, SLOT_COUNT};
@@ -147,7 +147,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "network.client_addr",
         flag: "client-addr",
         placeholder: "IP:PORT",
-        value: &SettingField(LISTENER, |it| &mut it.node.client_addr),
+        value: &SettingField(LISTEN_ADDRESS, |it| &mut it.node.client_addr),
         default: "127.0.0.1:7400",
         is_reloadable: false,
         help: "Listen address for native clients",
@@ -156,7 +156,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "network.peer_addr",
         flag: "peer-addr",
         placeholder: "IP:PORT",
-        value: &SettingField(LISTENER, |it| &mut it.node.peer_addr),
+        value: &SettingField(LISTEN_ADDRESS, |it| &mut it.node.peer_addr),
         default: "127.0.0.1:7401",
         is_reloadable: false,
         help: "Listen address for the other nodes",

@@ -10,7 +10,10 @@ use super::settings::{SETTINGS, Setting};
 use super::types::TomlType;
 use crate::io::read_identity;
 
-pub(crate) fn collect(file: Option<&Path>, matches: &ArgMatches) -> Result<Layers, ConfigError> {
+pub(crate) fn collect_layers(
+    file: Option<&Path>,
+    matches: &ArgMatches,
+) -> Result<Layers, ConfigError> {
     let mut layers = Layers::new();
     if let Some(path) = file {
         add_file(&mut layers, path)?;

@@ -16,7 +16,7 @@ fn layers(flags: &[(&str, &str)]) -> Layers {
     layers
 }
 
-fn parse(flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
+fn parse_flags(flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
     Config::from_layers(&layers(flags), &test_machine())
 }
 
@@ -31,7 +31,7 @@ const THREE_NODES: &str = "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2";
 
 #[test]
 fn default_is_a_single_node_on_all_cpus() {
-    let config = parse(&[]).expect("defaults are valid");
+    let config = parse_flags(&[]).expect("defaults are valid");
     assert_eq!(config.settings.node.node, NodeId(1));
     assert_eq!((config.settings.node.smp, expect_initial(&config).group_count), (3, 3));
     assert_eq!(config.settings.node.cpuset, [0, 1, 4]);
@@ -57,12 +57,13 @@ fn cpu_quota_limits_cores_and_implies_overprovisioned() {
 
 #[test]
 fn cluster_id_is_shared_and_ignores_a_single_nodes_ports() {
-    let here = parse(&[]).expect("valid");
-    let there = parse(&[("network.peer_addr", "127.0.0.1:9")]).expect("valid");
+    let here = parse_flags(&[]).expect("valid");
+    let there = parse_flags(&[("network.peer_addr", "127.0.0.1:9")]).expect("valid");
     assert_eq!(expect_initial(&here).identity_hash, expect_initial(&there).identity_hash);
 
-    let one = parse(&[("cluster.initial_nodes", THREE_NODES)]).expect("valid");
-    let two = parse(&[("cluster.initial_nodes", THREE_NODES), ("node.id", "n2")]).expect("valid");
+    let one = parse_flags(&[("cluster.initial_nodes", THREE_NODES)]).expect("valid");
+    let two =
+        parse_flags(&[("cluster.initial_nodes", THREE_NODES), ("node.id", "n2")]).expect("valid");
     assert_eq!(expect_initial(&one).identity_hash, expect_initial(&two).identity_hash);
     assert_eq!(expect_initial(&one).shard_map, expect_initial(&two).shard_map);
     assert_eq!(expect_initial(&one).group_count, 9);
@@ -72,7 +73,7 @@ fn cluster_id_is_shared_and_ignores_a_single_nodes_ports() {
 #[test]
 fn only_multiple_lanes_change_the_cluster_id_and_shard_map() {
     let with = |flags: &[(&str, &str)]| {
-        parse(&[&[("cluster.initial_nodes", THREE_NODES)], flags].concat())
+        parse_flags(&[&[("cluster.initial_nodes", THREE_NODES)], flags].concat())
     };
     let [unset, one, three] =
         ["", "1", "3"].map(|lanes| with(&[("cluster.lanes", lanes)]).expect("valid"));
@@ -92,7 +93,7 @@ fn only_multiple_lanes_change_the_cluster_id_and_shard_map() {
 
 #[test]
 fn every_address_may_be_a_port_alone() {
-    let config = parse(&[
+    let config = parse_flags(&[
         ("cluster.initial_nodes", "n1=7401/7400,n2=7404/7403"),
         ("resp.addr", "6379"),
         ("resp.advertised_addr", "16379"),
@@ -146,7 +147,7 @@ fn invalid_settings_are_rejected_with_a_remedy() {
         ),
         (&[("cluster.initial_nodes", "n1=a:7401/a:7400,n2=b:7400/b:7401")], "n2=b:7401/b:7400"),
     ] {
-        let error = parse(flags).expect_err(cause).to_string();
+        let error = parse_flags(flags).expect_err(cause).to_string();
         assert!(error.contains(cause), "{error}");
         assert!(error.contains(flags[0].0) && error.contains("flag --"), "{error}");
     }
@@ -156,7 +157,7 @@ fn invalid_settings_are_rejected_with_a_remedy() {
 fn joining_node_advertises_its_addresses() {
     let joins = |flags: &[_]| {
         let flags = [&[("cluster.join", "a:7402"), ("node.id", "n4")], flags].concat();
-        match parse(&flags).expect("valid").membership {
+        match parse_flags(&flags).expect("valid").membership {
             Membership::Joining(joining) => joining,
             Membership::Initial(first) => panic!("{first:?}"),
         }
@@ -172,7 +173,7 @@ fn joining_node_advertises_its_addresses() {
 #[test]
 fn more_cores_than_cpus_need_overprovisioning() {
     let config =
-        parse(&[("reactor.smp", "8"), ("reactor.overprovisioned", "true")]).expect("valid");
+        parse_flags(&[("reactor.smp", "8"), ("reactor.overprovisioned", "true")]).expect("valid");
     assert_eq!((config.settings.node.smp, config.settings.node.idle_poll_time_us), (8, 0));
 }
 
@@ -242,11 +243,12 @@ fn mutate_randomly(bytes: &mut Vec<u8>, random: &mut fastrand::Rng) {
 #[test]
 fn several_redis_listeners_are_accepted() {
     let two = ("resp.addr", "localhost:6379, 0.0.0.0:6380");
-    let config = parse(&[two, ("resp.advertised_addr", "in:6379,out:6380")]).expect("one each");
+    let config =
+        parse_flags(&[two, ("resp.advertised_addr", "in:6379,out:6380")]).expect("one each");
     assert_eq!(config.settings.resp_addr.len(), 2);
     assert_eq!(config.settings.resp_advertised, ["in:6379", "out:6380"]);
-    assert!(parse(&[]).expect("valid").settings.resp_addr.is_empty());
-    parse(&[two, ("resp.advertised_addr", "in:6379")]).expect_err("one address for two");
+    assert!(parse_flags(&[]).expect("valid").settings.resp_addr.is_empty());
+    parse_flags(&[two, ("resp.advertised_addr", "in:6379")]).expect_err("one address for two");
 }
 
 #[test]
@@ -259,7 +261,8 @@ fn bare_port_defaults_to_loopback() {
         "network.admin_addr",
         "cluster.join",
     ] {
-        let printed = |text| parse(&[(name, text)]).map(|config| config.to_toml(&Layers::new()));
+        let printed =
+            |text| parse_flags(&[(name, text)]).map(|config| config.to_toml(&Layers::new()));
         assert_eq!(printed("6379").expect(name), printed("127.0.0.1:6379").expect(name));
         assert!(printed("0").is_err() && printed("65536").is_err(), "{name}");
     }
@@ -275,8 +278,8 @@ fn an_empty_value_is_printed_where_it_overrides_a_default() {
         let reread = Config::from_layers(&again, &test_machine()).expect("valid again");
         assert_eq!(reread.to_toml(&given), printed, "{}", setting.name);
     }
-    let unnamed = parse(&[("cluster.name", "")]).expect("valid");
-    let named = parse(&[]).expect("valid");
+    let unnamed = parse_flags(&[("cluster.name", "")]).expect("valid");
+    let named = parse_flags(&[]).expect("valid");
     assert_ne!(expect_initial(&unnamed).identity_hash, expect_initial(&named).identity_hash);
 }
 
@@ -290,7 +293,7 @@ fn each_setting_is_stored_in_its_own_field() {
     let print = |settings: &mut Settings| -> Vec<String> {
         SETTINGS.iter().map(|setting| setting.value.print(settings)).collect()
     };
-    let mut defaults = parse(&[]).expect("valid").settings;
+    let mut defaults = parse_flags(&[]).expect("valid").settings;
     let before = print(&mut defaults);
     for setting in SETTINGS {
         let changed = texts.iter().find_map(|text| {

@@ -131,20 +131,20 @@ impl<T: Default, P: SettingType<T>> SettingType<T> for OrDefault<P> {
 }
 
 /// A setting type defined by a parse function and a print function.
-pub(super) struct Custom<T> {
+pub(super) struct CustomType<T> {
     kind: TomlType,
     parse: fn(&str) -> Result<T, String>,
     print: fn(&T) -> String,
 }
 
-impl<T> Custom<T> {
+impl<T> CustomType<T> {
     /// Defines a setting type that is written as a TOML string.
     const fn text(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
         Self { kind: TomlType::Text, parse, print }
     }
 }
 
-impl<T> SettingType<T> for Custom<T> {
+impl<T> SettingType<T> for CustomType<T> {
     fn kind(&self) -> TomlType {
         self.kind
     }
@@ -158,7 +158,7 @@ impl<T> SettingType<T> for Custom<T> {
     }
 }
 
-pub(super) const BOOLEAN: Custom<bool> = Custom {
+pub(super) const BOOLEAN: CustomType<bool> = CustomType {
     kind: TomlType::Boolean,
     parse: |text| match text {
         "true" | "1" | "yes" | "on" => Ok(true),
@@ -168,18 +168,19 @@ pub(super) const BOOLEAN: Custom<bool> = Custom {
     print: bool::to_string,
 };
 
-pub(super) const TEXT: Custom<String> = Custom::text(|text| Ok(text.to_owned()), String::clone);
+pub(super) const TEXT: CustomType<String> =
+    CustomType::text(|text| Ok(text.to_owned()), String::clone);
 
-pub(super) const ZONE: Custom<String> =
-    Custom { parse: |text| check_zone(text).map(|()| text.to_owned()), ..TEXT };
+pub(super) const ZONE: CustomType<String> =
+    CustomType { parse: |text| check_zone(text).map(|()| text.to_owned()), ..TEXT };
 
 /// A zone name, or `any`, which is stored as the empty string.
-pub(super) const ZONE_OR_ANY: Custom<String> = Custom::text(
+pub(super) const ZONE_OR_ANY: CustomType<String> = CustomType::text(
     |text| if text == "any" { Ok(String::new()) } else { ZONE.parse(text) },
     |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
 );
 
-pub(super) const REPLICAS: Custom<u8> = Custom {
+pub(super) const REPLICAS: CustomType<u8> = CustomType {
     kind: TomlType::Integer,
     parse: |text| {
         let count = text.parse().ok().filter(|count| REPLICA_COUNTS.contains(count));
@@ -190,18 +191,18 @@ pub(super) const REPLICAS: Custom<u8> = Custom {
     print: u8::to_string,
 };
 
-pub(super) const SECONDS: Custom<u32> =
-    Custom::text(seconds::parse_setting, |&it| seconds::format(it));
+pub(super) const SECONDS: CustomType<u32> =
+    CustomType::text(seconds::parse_setting, |&it| seconds::format(it));
 
-pub(super) const PATH: Custom<PathBuf> =
-    Custom::text(|text| Ok(text.into()), |path| path.display().to_string());
+pub(super) const PATH: CustomType<PathBuf> =
+    CustomType::text(|text| Ok(text.into()), |path| path.display().to_string());
 
-pub(super) const NODE_ID: Custom<NodeId> = Custom::text(
+pub(super) const NODE_ID: CustomType<NodeId> = CustomType::text(
     |text| text.parse::<NodeId>().map_err(|error| error.to_string()),
     NodeId::to_string,
 );
 
-pub(super) const LISTENER: Custom<SocketAddr> = Custom {
+pub(super) const LISTEN_ADDRESS: CustomType<SocketAddr> = CustomType {
     kind: TomlType::Text,
     parse: |text| {
         let wrong = "write the IP address and port to listen on, such as 0.0.0.0:7400";
@@ -211,17 +212,20 @@ pub(super) const LISTENER: Custom<SocketAddr> = Custom {
     print: SocketAddr::to_string,
 };
 
-pub(super) const LISTEN_ADDRESS_OR_NONE: Custom<Option<SocketAddr>> = Custom::text(
-    |text| (text != "none").then(|| LISTENER.parse(text)).transpose(),
+pub(super) const LISTEN_ADDRESS_OR_NONE: CustomType<Option<SocketAddr>> = CustomType::text(
+    |text| (text != "none").then(|| LISTEN_ADDRESS.parse(text)).transpose(),
     |address| address.map_or("none".to_owned(), |address| address.to_string()),
 );
 
-pub(super) const LISTEN_ADDRESSES: Custom<Vec<SocketAddr>> = Custom {
+pub(super) const LISTEN_ADDRESSES: CustomType<Vec<SocketAddr>> = CustomType {
     kind: TomlType::Text,
     parse: |text| {
         let wrong =
             "write IP addresses and ports to listen on, such as 0.0.0.0:6379, commas between";
-        match text.split(',').map(|part| LISTENER.parse(part.trim())).collect::<Result<Vec<_>, _>>()
+        match text
+            .split(',')
+            .map(|part| LISTEN_ADDRESS.parse(part.trim()))
+            .collect::<Result<Vec<_>, _>>()
         {
             Ok(addresses) if addresses.len() <= LISTENERS_MAX => Ok(addresses),
             Ok(_) => Err(format!("at most {LISTENERS_MAX} addresses are possible")),
@@ -236,12 +240,12 @@ pub(super) const LISTEN_ADDRESSES: Custom<Vec<SocketAddr>> = Custom {
 };
 
 /// A comma-separated list of advertised `host:port` addresses.
-pub(super) const ADDRESS_LIST: Custom<Vec<String>> = Custom::text(
+pub(super) const ADDRESS_LIST: CustomType<Vec<String>> = CustomType::text(
     |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
     |addresses| addresses.join(","),
 );
 
-pub(super) const ADMIN_ADDRESS: Custom<String> = Custom {
+pub(super) const ADMIN_ADDRESS: CustomType<String> = CustomType {
     parse: |text| {
         parse_address(text).map_err(|cause| {
             format!("{cause}; write the administration address of a node that runs")
@@ -250,17 +254,17 @@ pub(super) const ADMIN_ADDRESS: Custom<String> = Custom {
     ..TEXT
 };
 
-pub(super) const ADDRESS_PAIR: Custom<(String, String)> =
-    Custom::text(cluster::parse_addresses, |(peer, client)| format!("{peer}/{client}"));
+pub(super) const ADDRESS_PAIR: CustomType<(String, String)> =
+    CustomType::text(cluster::parse_addresses, |(peer, client)| format!("{peer}/{client}"));
 
-pub(super) const NODE_LIST: Custom<Vec<NodeInfo>> = Custom {
+pub(super) const NODE_LIST: CustomType<Vec<NodeInfo>> = CustomType {
     kind: TomlType::List,
     parse: cluster::parse_initial_nodes,
     print: |nodes| cluster::format_nodes(nodes),
 };
 
 /// A cluster version. The empty string means the newest.
-pub(super) const CLUSTER_VERSION: Custom<ClusterVersion> = Custom {
+pub(super) const CLUSTER_VERSION: CustomType<ClusterVersion> = CustomType {
     kind: TomlType::Integer,
     parse: |text| {
         let known = IntRange(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
@@ -269,7 +273,7 @@ pub(super) const CLUSTER_VERSION: Custom<ClusterVersion> = Custom {
     print: ClusterVersion::to_string,
 };
 
-pub(super) const COMMAND_IDS: Custom<Vec<CommandId>> = Custom {
+pub(super) const COMMAND_IDS: CustomType<Vec<CommandId>> = CustomType {
     kind: TomlType::List,
     parse: |text| {
         let parse = |id: &str| id.trim().parse::<CommandId>().map_err(|error| error.to_string());
@@ -278,13 +282,13 @@ pub(super) const COMMAND_IDS: Custom<Vec<CommandId>> = Custom {
     print: |ids| ids.iter().map(CommandId::to_string).collect::<Vec<_>>().join(","),
 };
 
-pub(super) const CPUS: Custom<Vec<usize>> =
-    Custom::text(cpu_list::parse, |cpus| cpu_list::format(cpus));
+pub(super) const CPUS: CustomType<Vec<usize>> =
+    CustomType::text(cpu_list::parse, |cpus| cpu_list::format(cpus));
 
-pub(super) const BYTE_SIZE: Custom<u64> =
-    Custom::text(byte_size::parse, |&bytes| byte_size::format(bytes));
+pub(super) const BYTE_SIZE: CustomType<u64> =
+    CustomType::text(byte_size::parse, |&bytes| byte_size::format(bytes));
 
-pub(super) const MEMORY_SIZE: Custom<u64> = Custom {
+pub(super) const MEMORY_SIZE: CustomType<u64> = CustomType {
     parse: |text| match BYTE_SIZE.parse(text)? {
         ..MEMORY_MIN => Err(format!("at least {} is needed", BYTE_SIZE.print(&MEMORY_MIN))),
         bytes => Ok(bytes),
@@ -292,7 +296,7 @@ pub(super) const MEMORY_SIZE: Custom<u64> = Custom {
     ..BYTE_SIZE
 };
 
-pub(super) const GROUP_BYTES: Custom<u64> = Custom {
+pub(super) const GROUP_BYTES: CustomType<u64> = CustomType {
     parse: |text| match BYTE_SIZE.parse(text)? {
         ..GROUP_BYTES_MIN => {
             Err(format!("at least {}, such as 8GiB", BYTE_SIZE.print(&GROUP_BYTES_MIN)))
@@ -302,11 +306,11 @@ pub(super) const GROUP_BYTES: Custom<u64> = Custom {
     ..BYTE_SIZE
 };
 
-pub(super) const ARGUMENT_SIZE: Custom<u64> =
-    Custom { parse: |text| parse_request_size(text, LONG_VALUE_MAX), ..BYTE_SIZE };
+pub(super) const ARGUMENT_SIZE: CustomType<u64> =
+    CustomType { parse: |text| parse_request_size(text, LONG_VALUE_MAX), ..BYTE_SIZE };
 
-pub(super) const COMMAND_SIZE: Custom<u64> =
-    Custom { parse: |text| parse_request_size(text, LONG_CALL_MAX), ..BYTE_SIZE };
+pub(super) const COMMAND_SIZE: CustomType<u64> =
+    CustomType { parse: |text| parse_request_size(text, LONG_CALL_MAX), ..BYTE_SIZE };
 
 fn parse_request_size(text: &str, max: usize) -> Result<u64, String> {
     let [min, max] = [VALUE_MAX as u64, max as u64];
@@ -316,7 +320,7 @@ fn parse_request_size(text: &str, max: usize) -> Result<u64, String> {
     }
 }
 
-pub(super) const SEGMENT_SIZE: Custom<u64> = Custom {
+pub(super) const SEGMENT_SIZE: CustomType<u64> = CustomType {
     parse: |text| match BYTE_SIZE.parse(text)? {
         bytes @ SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX if bytes % 4096 == 0 => Ok(bytes),
         _ => {
@@ -333,7 +337,7 @@ pub(super) const IO_BACKEND: Choice<IoBackend> = Choice(&[
     ("epoll", IoBackend::Epoll),
 ]);
 
-pub(super) const REACTOR_BACKEND: Custom<ReactorBackend> = Custom {
+pub(super) const REACTOR_BACKEND: CustomType<ReactorBackend> = CustomType {
     kind: TomlType::Text,
     parse: |text| match text.replace('-', "_").as_str() {
         // `glommio`, the name of the previous event loop, is accepted as an alias.
@@ -350,7 +354,7 @@ pub(super) const REACTOR_BACKEND: Custom<ReactorBackend> = Custom {
 const PORT_KIND: Choice<Port> =
     Choice(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
 
-pub(super) const PORT_KINDS: Custom<Vec<Port>> = Custom {
+pub(super) const PORT_KINDS: CustomType<Vec<Port>> = CustomType {
     kind: TomlType::List,
     parse: |text| {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
@@ -360,8 +364,8 @@ pub(super) const PORT_KINDS: Custom<Vec<Port>> = Custom {
     print: |ports| ports.iter().map(|port| PORT_KIND.print(port)).collect::<Vec<_>>().join(","),
 };
 
-pub(super) const LOG_FILTER: Custom<String> =
-    Custom { parse: |text| log_filter::parse_filter(text).map(|_| text.to_owned()), ..TEXT };
+pub(super) const LOG_FILTER: CustomType<String> =
+    CustomType { parse: |text| log_filter::parse_filter(text).map(|_| text.to_owned()), ..TEXT };
 
 /// The maximum number of Redis listen addresses, all of which are sent to other nodes in the handshake.
 const LISTENERS_MAX: usize = 8;

@@ -15,7 +15,7 @@ use sunstar_remote::asking::AdminError;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::{format_utc, header_row};
-use super::watching::{CommandOutput, show};
+use super::watching::{CommandOutput, print_or_watch};
 
 const SCHEDULE_HELP: &str = "\
 Example:
@@ -106,7 +106,9 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         "schedule" => {
             let present = match master.placement() {
                 Ok(view) => view.outlook.and_then(|it| it.backups.schedule),
-                Err(why) => return show(None, || CommandOutput::from_error(&why, as_json)),
+                Err(why) => {
+                    return print_or_watch(None, || CommandOutput::from_error(&why, as_json));
+                }
             };
             match schedule_from_flags(matches, present) {
                 Ok(schedule) => Some(CatalogueChange::Schedule(Some(schedule))),
@@ -117,9 +119,9 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         "forget" => Some(CatalogueChange::Forget(location().trim_end_matches('/').to_owned())),
         _ => None,
     };
-    show(None, || {
+    print_or_watch(None, || {
         let operation = |change| PlacementOperation::Backups { change };
-        let changed = change.clone().map(|it| master.ensure(&operation(Some(it))));
+        let changed = change.clone().map(|it| master.ensure_applied(&operation(Some(it))));
         let view = changed.transpose().and_then(|_| master.request(&operation(None)));
         view.and_then(|view| render_backups(&view, as_json))
             .unwrap_or_else(|why| CommandOutput::from_error(&why, as_json))

@@ -17,7 +17,7 @@ use sunstar_cli::is_json;
 use sunstar_metrics::causes::{self, SYMPTOM_RULE};
 use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
 use sunstar_metrics::{Problem, REMOVED_MESSAGE, zone_loss_text};
-use sunstar_placement::{REPLICAS, ZoneExposure};
+use sunstar_placement::{DEFAULT_REPLICAS, ZoneExposure};
 use sunstar_remote::asking::{AdminError, PollTimer};
 use sunstar_remote::http;
 use sunstar_remote::master::MasterClient;
@@ -25,7 +25,7 @@ use sunstar_remote::status::{self, NodeStatus};
 
 use super::plan::zone_risks;
 use super::views::{PendingMoves, all_groups};
-use super::watching::{CommandOutput, show, watch_interval};
+use super::watching::{CommandOutput, print_or_watch, watch_interval};
 
 /// How long a node may take to collect the other nodes' problems.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(4);
@@ -34,7 +34,7 @@ const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(4);
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The names of the health rules that fire when a node is running out of memory.
-const MEMORY_RULES: [&str; 2] = ["memory_full", "memory_high"];
+const MEMORY_HEALTH_RULES: [&str; 2] = ["memory_full", "memory_high"];
 
 /// Prepended to the remedy of a memory problem if other nodes have free memory but balancing is off.
 const BALANCING_OFF_HINT: &str =
@@ -63,7 +63,7 @@ struct Findings {
     master_responded: bool,
     membership: Membership,
     /// The nodes that are down, and hold nothing because they were drained.
-    drained: Vec<NodePlacement>,
+    drained_nodes: Vec<NodePlacement>,
     /// The nodes that `--balance on` would rebalance. Empty if the cluster already balances or spreads its keys.
     balance_candidates: Vec<NodeId>,
 }
@@ -109,7 +109,7 @@ impl HealthCommand {
 
     /// Runs the health check. Exit code 0: healthy; 1: unhealthy; 3: health could not be determined.
     pub(crate) fn run(&self) -> ExitCode {
-        show(self.watch_interval, || match self.check_cluster() {
+        print_or_watch(self.watch_interval, || match self.check_cluster() {
             Ok(findings) => self.with_reported_problems(findings).render(self.as_json),
             Err(why) => CommandOutput::from_error(&self.explain_failure(why), self.as_json),
         })
@@ -132,7 +132,7 @@ impl HealthCommand {
             detected: check_liveness(&view, &liveness),
             master_responded: true,
             membership: Membership::from_view(&view),
-            drained: drained.cloned().collect(),
+            drained_nodes: drained.cloned().collect(),
             balance_candidates: balance_candidates(&view, &liveness),
             ..Findings::default()
         };
@@ -208,10 +208,13 @@ impl HealthCommand {
 
     /// Adds the status of each node in `--admin-addr`, and the problems that it shows.
     fn with_node_statuses(&self, mut findings: Findings) -> Findings {
-        let mut excused: Vec<_> =
-            findings.drained.iter().map(|it| host_of(&it.client_address).to_owned()).collect();
+        let mut excused: Vec<_> = findings
+            .drained_nodes
+            .iter()
+            .map(|it| host_of(&it.client_address).to_owned())
+            .collect();
         for address in &self.master.addresses {
-            let answer = status::fetch(address, false);
+            let answer = status::fetch_status(address, false);
             // Ignore one unresponsive address per drained node. Match by host, as the shard map has no admin addresses.
             if let Some(at) =
                 excused.iter().position(|it| answer.is_err() && it == host_of(address))
@@ -233,7 +236,7 @@ impl Findings {
     fn with_problems(mut self, mut problems: Vec<Problem>) -> Self {
         problems.retain(|problem| self.detected.iter().all(|found| found.rule != problem.rule));
         problems.retain(|problem| !self.is_problem_resolved(problem));
-        let drained = self.drained.iter().map(|it| it.node);
+        let drained = self.drained_nodes.iter().map(|it| it.node);
         let drained =
             drained.map(|it| rules::DRAINED_NODE_DOWN.finding(it, rules::drained_text(it)));
         problems.extend(drained.map(|it| it.to_problem()));
@@ -244,8 +247,10 @@ impl Findings {
 
     /// Suggests balancing for memory problems if another node has free memory, which the reporting node cannot know.
     fn advise_balancing(&self, problems: &mut [Problem]) {
-        let mut of_memory: Vec<_> =
-            problems.iter_mut().filter(|it| MEMORY_RULES.contains(&it.rule.as_str())).collect();
+        let mut of_memory: Vec<_> = problems
+            .iter_mut()
+            .filter(|it| MEMORY_HEALTH_RULES.contains(&it.rule.as_str()))
+            .collect();
         let has_room = |node| of_memory.iter().all(|it| !it.nodes.contains(node));
         if self.balance_candidates.iter().any(has_room) {
             for problem in &mut of_memory {
@@ -262,7 +267,7 @@ impl Findings {
             return self.master_responded;
         }
         if rule == rules::NODE_DOWN.name
-            && self.drained.iter().any(|it| it.node.to_string() == problem.subject)
+            && self.drained_nodes.iter().any(|it| it.node.to_string() == problem.subject)
         {
             return true;
         }
@@ -325,7 +330,7 @@ impl Findings {
                 self.reported.iter().filter(move |it| fails_check(it) == fail).map(format_problem)
             };
             let reasons: Vec<_> =
-                messages(&self.detected).into_iter().chain(reported(true)).collect();
+                finding_messages(&self.detected).into_iter().chain(reported(true)).collect();
             let all = json!({
                 "healthy": is_healthy, "epoch": epoch, "groups": groups, "nodes": nodes, "zones": zones,
                 "causes": causes, "reasons": reasons, "warnings": reported(false).collect::<Vec<_>>(),
@@ -373,7 +378,7 @@ fn format_problem(problem: &Problem) -> String {
     }
 }
 
-fn messages(findings: &[Finding]) -> Vec<String> {
+fn finding_messages(findings: &[Finding]) -> Vec<String> {
     findings.iter().map(|finding| finding.message.clone()).collect()
 }
 
@@ -421,7 +426,7 @@ fn check_group(
     placed: &GroupPlacement,
     members: &Result<GroupMembers, AdminError>,
 ) -> Vec<Finding> {
-    let wanted = view.outlook.as_ref().map_or(REPLICAS, |it| it.policy.replicas.into());
+    let wanted = view.outlook.as_ref().map_or(DEFAULT_REPLICAS, |it| it.policy.replicas.into());
     let replicas = wanted.min(view.nodes.iter().filter(|node| !node.draining).count());
     match members {
         Ok(members) => {
@@ -514,7 +519,7 @@ mod tests {
     #[test]
     fn group_is_healthy_with_intended_members_and_little_lag() {
         let view = sample_view();
-        let troubles = |answer| messages(&check_group(&view, &view.groups[0], &answer));
+        let troubles = |answer| finding_messages(&check_group(&view, &view.groups[0], &answer));
         assert_eq!(troubles(Ok(group_members(&[2, 1], TOLERATED_LAG))), [""; 0]);
         assert!(troubles(Ok(group_members(&[1, 3], 0)))[0].contains("from n1,n3 to n1,n2"));
         assert!(
@@ -532,8 +537,9 @@ mod tests {
         let mut view = sample_view();
         let alone = group_members(&[view.groups[1].members[0].0], 0);
         let answer = Ok(GroupMembers { group: GroupId(2), ..alone });
-        let lacks =
-            |view: &PlacementView| messages(&check_group(view, &view.groups[1], &answer)).pop();
+        let lacks = |view: &PlacementView| {
+            finding_messages(&check_group(view, &view.groups[1], &answer)).pop()
+        };
         assert_eq!(lacks(&view), None, "the other node drains");
         view.nodes[1].draining = false;
         assert!(lacks(&view).is_some_and(|text| text.contains("g2 has 1 of 2 replicas")));
@@ -542,7 +548,7 @@ mod tests {
     #[test]
     fn a_replica_that_knows_no_leader_is_named() {
         let lost = Ok(sample_status(false));
-        let troubles = messages(&check_node_status("a:1", &lost, &Membership::default()));
+        let troubles = finding_messages(&check_node_status("a:1", &lost, &Membership::default()));
         assert_eq!(troubles[1..], ["n1: its replica of g2 knows no leader"]);
         assert_eq!(check_node_status("a:1", &Ok(sample_status(true)), &Membership::default()), []);
     }
@@ -591,7 +597,8 @@ mod tests {
             view.nodes[1].draining = false;
             let policy = &mut view.outlook.get_or_insert_default().policy;
             (policy.balances, policy.replicas) = (balances, replicas);
-            let rule = rules::all().find(|it| it.name == MEMORY_RULES[1]).expect("a rule");
+            let rule =
+                rules::all_rules().find(|it| it.name == MEMORY_HEALTH_RULES[1]).expect("a rule");
             let problem = |&node: &u64| Problem {
                 nodes: vec![NodeId(node)],
                 ..rule.finding(node, "it is full".to_owned()).to_problem()

@@ -8,9 +8,9 @@ use sunstar_base::GroupId;
 use sunstar_cli::is_json;
 use sunstar_cli::table::render;
 use sunstar_remote::master::MasterClient;
-use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch};
+use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_status};
 
-use super::watching::{CommandOutput, show, watch_interval};
+use super::watching::{CommandOutput, print_or_watch, watch_interval};
 
 /// Prints the status of the nodes in `--admin-addr`. Exit code 0: all are ready; 1: one is not ready; 3: one does not
 /// respond.
@@ -18,11 +18,12 @@ pub(crate) fn print_status(matches: &ArgMatches) -> ExitCode {
     let addresses = MasterClient::from_args(matches).addresses;
     let as_json = is_json(matches);
     let with_hash = matches.get_flag("hash");
-    show(watch_interval(matches), || query_and_render(&addresses, with_hash, as_json))
+    print_or_watch(watch_interval(matches), || query_and_render(&addresses, with_hash, as_json))
 }
 
 fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> CommandOutput {
-    let answer_of = |address| fetch(address, with_hash).map_err(|why| why.cause().to_owned());
+    let answer_of =
+        |address| fetch_status(address, with_hash).map_err(|why| why.cause().to_owned());
     let answers: Vec<_> = addresses.iter().map(|address| (address, answer_of(address))).collect();
     let text = if as_json {
         let all: Vec<Value> =

@@ -12,7 +12,7 @@ use sunstar_placement::mebibytes;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::header_row;
-use super::watching::{CommandOutput, show, watch_flag, watch_interval};
+use super::watching::{CommandOutput, print_or_watch, watch_flag, watch_interval};
 
 /// The number of rows in the tables of hottest and largest slots.
 const TOP_N: usize = 5;
@@ -38,7 +38,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
     let runs = matches.get_one::<Vec<Run>>("slots");
-    show(watch_interval(matches), || {
+    print_or_watch(watch_interval(matches), || {
         let mut usage: Usage = match master.get("/usage") {
             Ok(usage) => usage,
             Err(why) => return CommandOutput::from_error(&why, as_json),

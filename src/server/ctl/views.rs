@@ -14,7 +14,7 @@ use sunstar_placement::{FIRST_EPOCH, Policy};
 use sunstar_remote::asking::AdminError;
 use sunstar_remote::master::MasterClient;
 
-use super::watching::{CommandOutput, show, watch_interval};
+use super::watching::{CommandOutput, print_or_watch, watch_interval};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ViewKind {
@@ -57,7 +57,7 @@ impl ViewCommand {
 
     /// Queries the shard master and prints the response. Exits with 0 if the query succeeds.
     pub(crate) fn run(&self) -> ExitCode {
-        show(self.interval, || {
+        print_or_watch(self.interval, || {
             self.query_and_render()
                 .unwrap_or_else(|why| CommandOutput::from_error(&why, self.as_json))
         })

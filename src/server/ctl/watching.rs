@@ -37,7 +37,10 @@ pub(crate) fn watch_interval(matches: &ArgMatches) -> Option<Duration> {
 }
 
 /// Prints the output of `look` once, or at the interval `every` until interrupted.
-pub(crate) fn show(every: Option<Duration>, mut look: impl FnMut() -> CommandOutput) -> ExitCode {
+pub(crate) fn print_or_watch(
+    every: Option<Duration>,
+    mut look: impl FnMut() -> CommandOutput,
+) -> ExitCode {
     let is_screen = std::io::stdout().is_terminal();
     loop {
         let CommandOutput { text, error: trouble, code } = look();

@@ -122,7 +122,7 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut Interrupt) -> Result<(), Fail
 
 /// Returns why `node` is not ready, or `None` if it is.
 fn not_ready_reason(node: &Node) -> Option<String> {
-    match status::fetch(&node.plan.admin_address, false) {
+    match status::fetch_status(&node.plan.admin_address, false) {
         Ok(status) if !status.is_ready => Some(format!("{} says it is not ready", node.plan.id)),
         Ok(status) if !status.knows_all_leaders() => {
             Some(format!("{} knows no leader of some groups", node.plan.id))
@@ -146,7 +146,9 @@ fn print_addresses(nodes: &[Node], folder: &Folder) {
              admin http://{admin_address}/  pid {pid}"
         );
     }
-    if status::fetch(&nodes[0].plan.admin_address, false).is_ok_and(|it| it.cores_on_epoll() > 0) {
+    if status::fetch_status(&nodes[0].plan.admin_address, false)
+        .is_ok_and(|it| it.cores_on_epoll() > 0)
+    {
         eprintln!("They run on epoll, not io_uring; their logs say why.");
     }
 }

@@ -9,14 +9,14 @@ use crate::base::{GroupId, Index};
 use crate::io::{parse_segment_name, read_end_mark};
 use crate::wal::{
     BatchNumber, BatchView, EndMark, HeaderView, LogConfig, LogError, LogOwner, LogView,
-    LossRecord, RecordView, Recovered, RecoveredGroup, Recovery, SegmentId, SegmentView,
+    LossRecord, RecordView, RecoveredGroup, RecoveredLog, Recovery, SegmentId, SegmentView,
     Superblock,
 };
 
 /// A core's log: its raw contents, and the result of recovery.
 pub(super) struct CoreLog {
     pub(super) parsed_log: LogView,
-    pub(super) recovery_result: Result<Recovered, LogError>,
+    pub(super) recovery_result: Result<RecoveredLog, LogError>,
     /// The recorded end of the log. `None` without a superblock, which is needed to validate it.
     end_mark: Option<EndMark>,
     /// The errors for which individual segment files were excluded from the log.
@@ -80,7 +80,7 @@ fn run_log_recovery(
     core: &CoreDirectory,
     view: &LogView,
     mut recovery: Recovery,
-) -> Result<(Result<Recovered, LogError>, Vec<LogError>), Failure> {
+) -> Result<(Result<RecoveredLog, LogError>, Vec<LogError>), Failure> {
     let (mut readable, mut refused) = (Vec::new(), Vec::new());
     for segment in &view.segments {
         match recovery.inspect_header(segment.id, &read_file(&core.segments[&segment.id])?) {
@@ -137,7 +137,7 @@ fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
         Ok(recovered) => {
             part.add_field("end", recovered.last_batch().0);
             part.add_field("batches", recovered.batch_count);
-            part.add_field("bytes", recovered.bytes);
+            part.add_field("bytes", recovered.replayed_bytes);
             part.add_field("torn_bytes", recovered.torn_bytes);
             recovered.damage.iter().for_each(|damage| part.add_damage(damage));
             part.add_table(groups_table(recovered, wanted));
@@ -147,7 +147,7 @@ fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
     part
 }
 
-fn groups_table(recovered: &Recovered, wanted: &Filter) -> Table {
+fn groups_table(recovered: &RecoveredLog, wanted: &Filter) -> Table {
     let groups = recovered.groups.iter().filter(|(group, _)| wanted.includes_group(**group));
     let rows = groups.map(|(group, found)| group_row(*group, found)).collect();
     Table { name: "groups", columns: GROUP_COLUMNS, rows }
@@ -269,8 +269,8 @@ fn entry_kind(number: u8) -> String {
 /// Names the kind of data that a replica may have lost, in the terms of `/status`.
 fn data_loss_kind(number: u8) -> String {
     match number {
-        LossRecord::ENTRIES => "entries".to_owned(),
-        LossRecord::VOTES => "votes".to_owned(),
+        LossRecord::LOST_ENTRIES => "entries".to_owned(),
+        LossRecord::LOST_VOTES => "votes".to_owned(),
         LossRecord::LOST_ALL => "everything".to_owned(),
         other => format!("unknown ({other})"),
     }

@@ -35,7 +35,8 @@ pub(super) struct DecodedSnapshot {
 /// Decodes a snapshot file, recording any damage in `part`.
 pub(super) fn decode_snapshot(bytes: &[u8], part: &mut Section) -> Option<DecodedSnapshot> {
     let (header, chunks) = read_snapshot(bytes).inspect_err(|error| part.add_damage(error)).ok()?;
-    let state_machine = restore(&header, &chunks).inspect_err(|error| part.add_damage(error));
+    let state_machine =
+        restore_state_machine(&header, &chunks).inspect_err(|error| part.add_damage(error));
     Some(DecodedSnapshot { header, chunks: chunks.len(), state_machine })
 }
 
@@ -77,7 +78,10 @@ pub(super) fn add_log_position(part: &mut Section, header: &SnapshotHeader) {
     part.add_field("term", header.term.0);
 }
 
-fn restore(header: &SnapshotHeader, chunks: &[&[u8]]) -> Result<Machine, RestoreError> {
+fn restore_state_machine(
+    header: &SnapshotHeader,
+    chunks: &[&[u8]],
+) -> Result<Machine, RestoreError> {
     let mut restore = Restorer::new(header.group);
     for chunk in chunks {
         restore.read_chunk(chunk)?;

@@ -278,7 +278,7 @@ fn copy_and_data_loss_records_are_labeled() {
     let doubt = |kind| LossRecord { kind, resume_after: Index(2) };
     let log = build_segment(&[
         &|log| (1..=2).for_each(|index| log.stage_entry(G1, sample_entry(index))),
-        &|log| log.stage_data_loss(G1, doubt(LossRecord::VOTES)),
+        &|log| log.stage_data_loss(G1, doubt(LossRecord::LOST_VOTES)),
         &|log| log.stage_data_loss(GroupId(2), doubt(LossRecord::LOST_ALL)),
         &|log| log.stage_copy(G1, sample_entry(1)),
         &|log| log.stage_loss_repaired(G1),

@@ -92,5 +92,5 @@ fn into_transactions(commands: impl Iterator<Item = Vec<u8>>) -> impl Iterator<I
 /// Returns the commands that build a stream, batched into transactions because each `XADD` adds only one entry.
 fn stream_commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
     iter::once(streams::create_empty(key, stream.stream_state()))
-        .chain(into_transactions(streams::commands(key, stream)))
+        .chain(into_transactions(streams::fill_commands(key, stream)))
 }

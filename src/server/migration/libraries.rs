@@ -9,7 +9,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_rdb::payload;
 
 use super::options::Options;
-use super::skipped::{Origin, Reason, Skip, SkipLog};
+use super::skipped::{Reason, Skip, SkipLog, SkipOrigin};
 use super::target::Target;
 
 /// The libraries of one file or server: their code, by name.
@@ -167,7 +167,7 @@ fn encode_library(code: &[u8]) -> Result<Vec<u8>, String> {
 
 fn skip_library(name: &[u8], cause: &str, skipped: &mut SkipLog) -> Result<(), Failure> {
     let reason = Reason::BadLibrary(cause.replace(char::is_control, " "));
-    skipped.add(Skip { reason, name: name.to_vec() }, Origin::Libraries)
+    skipped.add(Skip { reason, name: name.to_vec() }, SkipOrigin::Libraries)
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ impl ImportFilter {
         expiry_ms: Option<i64>,
     ) -> Result<KeyWrite, Skip> {
         let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
-        let Limits { value_max, supports_collections, version, .. } = self.limits;
+        let Limits { value_max, supports_collections, cluster_version, .. } = self.limits;
         let unsupported = |name: &str| Reason::UnsupportedType(TypeName(name.to_owned()));
         let fits = |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_max);
         let reason = match (self.key_skip_reason(&key), value) {
@@ -70,12 +70,12 @@ impl ImportFilter {
             }
             (None, Value::Collection(stream))
                 if !stream.stream_state().groups.is_empty()
-                    && !version.rules().has_consumer_groups() =>
+                    && !cluster_version.rules().has_consumer_groups() =>
             {
                 unsupported("stream with consumer groups (needs cluster version 5)")
             }
             (None, Value::Collection(hash))
-                if hash.has_deadlines() && !version.rules().has_expiring_fields() =>
+                if hash.has_deadlines() && !cluster_version.rules().has_expiring_fields() =>
             {
                 unsupported("hash with expiring fields (needs cluster version 5)")
             }

@@ -38,7 +38,7 @@ pub(super) enum Reason {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Origin {
+pub(super) enum SkipOrigin {
     /// The snapshot of the file or primary with this index.
     Snapshot(usize),
     /// The item was found in a write after the snapshot, so the same key may be counted many times.
@@ -70,7 +70,7 @@ impl SkipLog {
         Ok(Self { by_reason: BTreeMap::new(), file: list.map(BufWriter::new), may_skip })
     }
 
-    pub(super) fn add(&mut self, skip: Skip, origin: Origin) -> Result<(), Failure> {
+    pub(super) fn add(&mut self, skip: Skip, origin: SkipOrigin) -> Result<(), Failure> {
         let Skip { reason, name } = skip;
         if let Some(list) = &mut self.file {
             writeln!(list, "{reason}\t{}", quote_key(&name))
@@ -78,9 +78,9 @@ impl SkipLog {
         }
         let row = self.by_reason.entry(reason).or_default();
         match origin {
-            Origin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
-            Origin::Libraries => row.libraries += 1,
-            Origin::LaterWrite => row.later_writes += 1,
+            SkipOrigin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
+            SkipOrigin::Libraries => row.libraries += 1,
+            SkipOrigin::LaterWrite => row.later_writes += 1,
         }
         if row.examples.len() < EXAMPLES_MAX {
             let (shown, rest) = name.split_at(name.len().min(EXAMPLE_BYTES_MAX));

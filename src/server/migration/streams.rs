@@ -16,7 +16,10 @@ use sunstar_rdb::{Collection, ConsumerGroup, PendingEntry, StreamId, StreamState
 const IDS_PER_COMMAND: usize = 1_000;
 
 /// Returns the commands that fill a stream after `create_empty` has created it, in order.
-pub(super) fn commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
+pub(super) fn fill_commands<'a>(
+    key: &'a [u8],
+    stream: &'a Collection,
+) -> impl Iterator<Item = Vec<u8>> {
     let command = move |name: &str, words: &str| {
         [call_of([name.as_bytes(), key]), call_of(words.split(' '))].concat()
     };

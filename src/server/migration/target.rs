@@ -38,7 +38,7 @@ pub(super) struct Limits {
     /// Whether collections and databases other than 0 are supported.
     pub(super) supports_collections: bool,
     pub(super) has_empty_key: bool,
-    pub(super) version: ClusterVersion,
+    pub(super) cluster_version: ClusterVersion,
     pub(super) key_max: usize,
     pub(super) value_max: usize,
 }
@@ -47,14 +47,14 @@ impl Limits {
     pub(super) const NEWEST: Self = Self {
         supports_collections: true,
         has_empty_key: true,
-        version: ClusterVersion::NEWEST,
+        cluster_version: ClusterVersion::NEWEST,
         key_max: LONG_KEY_MAX,
         value_max: LONG_VALUE_MAX,
     };
     const BEFORE_VERSION_4: Self = Self {
         supports_collections: true,
         has_empty_key: false,
-        version: ClusterVersion::THIRD,
+        cluster_version: ClusterVersion::THIRD,
         key_max: KEY_MAX,
         value_max: VALUE_MAX,
     };
@@ -95,9 +95,11 @@ impl Target {
     pub(super) fn limits(&mut self) -> Result<Limits, Failure> {
         let Some(client) = &mut self.client else { return Ok(Limits::NEWEST) };
         Ok(match version::probe_data_types(client)? {
-            version if version.rules().has_long_values() => Limits { version, ..Limits::NEWEST },
-            version => Limits {
-                supports_collections: version.rules().has_collections(),
+            cluster_version if cluster_version.rules().has_long_values() => {
+                Limits { cluster_version, ..Limits::NEWEST }
+            }
+            cluster_version => Limits {
+                supports_collections: cluster_version.rules().has_collections(),
                 ..Limits::BEFORE_VERSION_4
             },
         })

@@ -37,7 +37,7 @@ pub(crate) fn command() -> Command {
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let machine = Machine::detect();
-    let config = Config::from_layers(&sources::collect(file, matches)?, &machine)?;
+    let config = Config::from_layers(&sources::collect_layers(file, matches)?, &machine)?;
     config.load_security().map_err(Failure::usage)?;
     let node = match &config.membership {
         Membership::Initial(_) => config.node_config()?,

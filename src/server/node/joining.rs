@@ -225,7 +225,7 @@ impl JoinAttempt<'_> {
     fn request_add_node(&self) -> Result<PlacementView, AdminError> {
         let NodeInfo { id, client_address, peer_address } = self.config.node.clone();
         let zone = self.config.zone.clone();
-        let status = status::fetch(&self.config.seed_address, false)?;
+        let status = status::fetch_status(&self.config.seed_address, false)?;
         let accepts_memory =
             status.version().is_none_or(|it| it.rules().takes_memory_of_new_nodes());
         let memory = accepts_memory.then_some(self.memory_max);
@@ -271,7 +271,8 @@ impl JoinAttempt<'_> {
 
 /// Returns whether `node` is up, according to the node at the address `through`.
 fn is_node_up(node: NodeId, through: &str) -> Result<bool, Failure> {
-    let status = status::fetch(through, false).map_err(|why| Failure::unreachable(why.cause()))?;
+    let status =
+        status::fetch_status(through, false).map_err(|why| Failure::unreachable(why.cause()))?;
     let is_it = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
     let is_up = |peer: &serde_json::Value| is_it(peer) && peer["up"].as_bool() == Some(true);
     Ok(is_it(&status.json) || status.peers().any(is_up))

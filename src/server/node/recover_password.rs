@@ -18,7 +18,8 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let config = &Config::from_layers(&sources::collect(file, matches)?, &Machine::detect())?;
+    let config =
+        &Config::from_layers(&sources::collect_layers(file, matches)?, &Machine::detect())?;
     let password = config.settings.password().map_err(Failure::usage)?;
     let password =
         password.ok_or_else(|| Failure::usage("name the new password with --password-file"))?;

@@ -61,7 +61,8 @@ const CONFIRM_FLAG: &str = "i-understand-that-data-may-be-lost";
 
 /// Shows the state of this node's replicas and, if confirmed, makes `--voters` the only members of each group.
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let config = &Config::from_layers(&sources::collect(file, matches)?, &Machine::detect())?;
+    let config =
+        &Config::from_layers(&sources::collect_layers(file, matches)?, &Machine::detect())?;
     _ = logging::init(&config.settings);
     let voters = matches.get_many::<NodeId>(VOTERS_FLAG).expect("required");
     let voters: Vec<NodeId> = voters.copied().collect();

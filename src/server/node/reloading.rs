@@ -97,11 +97,12 @@ impl LiveSettings {
                 let reason = "it takes effect at the next start: restart the node".to_owned();
                 UnappliedSetting { setting: setting.name, reason }
             });
-        let overridden =
-            self.startup_layers.overridden(newer).map(|(setting, origin)| UnappliedSetting {
+        let overridden = self.startup_layers.overridden_settings(newer).map(|(setting, origin)| {
+            UnappliedSetting {
                 setting,
                 reason: format!("the {origin} overrides the file: restart the node without it"),
-            });
+            }
+        });
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
         let is_password_gone = self.security.auth_policy.first_password.is_some()
             && security.auth_policy.first_password.is_none();
@@ -112,7 +113,7 @@ impl LiveSettings {
 impl Reload for LiveSettings {
     fn reload(&mut self) -> Result<(Security, Vec<UnappliedSetting>), String> {
         let ConfigSources { file, flags, machine } = &self.sources;
-        let newer = sources::collect(file.as_deref(), flags).map_err(|it| it.to_string())?;
+        let newer = sources::collect_layers(file.as_deref(), flags).map_err(|it| it.to_string())?;
         let config = Config::from_layers(&newer, machine).map_err(|it| it.to_string())?;
         let watch = FileWatch::new(config.settings.tls_files().as_ref());
         let password_watch = FileWatch::from_paths(&config.settings.password_file);

@@ -48,7 +48,7 @@ pub(crate) fn run(
     archiver: Archiver,
 ) -> Result<ExitCode, Failure> {
     let machine = Machine::detect();
-    let layers = sources::collect(file.as_deref(), matches)?;
+    let layers = sources::collect_layers(file.as_deref(), matches)?;
     let config = Config::from_layers(&layers, &machine)?;
     // No other thread exists yet, so all threads inherit this CPU affinity.
     machine.set_affinity(&config.settings.node.cpuset).map_err(Failure::general)?;

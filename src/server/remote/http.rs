@@ -82,7 +82,11 @@ pub(crate) fn send(
 }
 
 /// Sends a GET, and also returns the node's cluster ID.
-pub(crate) fn probe(address: &str, path: &str, timeout: Duration) -> io::Result<TaggedReply> {
+pub(crate) fn get_with_cluster_id(
+    address: &str,
+    path: &str,
+    timeout: Duration,
+) -> io::Result<TaggedReply> {
     send_request(connect(address, timeout)?, address, Request::get(path), "")
 }
 

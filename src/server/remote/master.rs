@@ -117,7 +117,10 @@ impl MasterClient {
     ///
     /// # Errors
     /// As for `request`.
-    pub fn ensure(&self, operation: &PlacementOperation) -> Result<PlacementView, AdminError> {
+    pub fn ensure_applied(
+        &self,
+        operation: &PlacementOperation,
+    ) -> Result<PlacementView, AdminError> {
         match self.request(operation) {
             Err(why) if why.has_reason(GroupError::NoChange) => {
                 eprintln!("nothing to do: the cluster is already in that state");
@@ -221,7 +224,7 @@ impl MasterClient {
     /// # Errors
     /// If no node responds.
     pub fn liveness(&self) -> Result<Vec<(u64, bool)>, AdminError> {
-        let ask = |address: &str| status::fetch(address, false);
+        let ask = |address: &str| status::fetch_status(address, false);
         let status = self.try_each(ask, AdminError::is_no_response)?;
         let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
         let peers = status.peers();
@@ -278,9 +281,9 @@ impl MasterClient {
 
     /// Returns whether a node reports being ready. Fails if it does not respond or belongs to another cluster.
     fn probe_ready(&self, address: &str) -> io::Result<bool> {
-        let (is_ready, named) = match http::probe(address, "/readyz", PROBE_TIMEOUT) {
+        let (is_ready, named) = match http::get_with_cluster_id(address, "/readyz", PROBE_TIMEOUT) {
             Ok((response, named)) => (response.code == 200, named),
-            Err(_) => (false, http::probe(address, "/livez", PROBE_TIMEOUT)?.1),
+            Err(_) => (false, http::get_with_cluster_id(address, "/livez", PROBE_TIMEOUT)?.1),
         };
         self.pin_cluster(named.unwrap_or_default()).map_err(io::Error::other)?;
         Ok(is_ready)

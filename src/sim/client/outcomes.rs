@@ -5,7 +5,7 @@ use sunstar_client::{Completion, Doubt, Outcome, Reply};
 use sunstar_history::Begun;
 
 use super::{Client, Records};
-use crate::calls::{OnceRetry, Purpose};
+use crate::calls::{OnceRetry, RequestPurpose};
 use crate::trials::Status;
 use crate::verdict::Failure;
 use crate::world::World;
@@ -22,7 +22,7 @@ impl Client {
             any = true;
             let ticket = completion.ticket;
             if let Some(purpose) = self.unrecorded_calls.remove(&ticket) {
-                if let Purpose::LimitTest(sequence) = purpose {
+                if let RequestPurpose::LimitTest(sequence) = purpose {
                     self.trial_outcomes.push((sequence, Status::from_outcome(&completion.outcome)));
                     continue;
                 }
@@ -78,17 +78,17 @@ impl Client {
     /// Passes a reply, or its absence, to the probe or `WATCH` transaction that sent the request.
     fn advance_sequence(
         &mut self,
-        purpose: Purpose,
+        purpose: RequestPurpose,
         reply: Option<Reply>,
         world: &World,
     ) -> Result<(), Failure> {
         let now = world.now();
         match (purpose, reply, &mut self.probe) {
-            (Purpose::Probe, reply, Some(probe)) => {
+            (RequestPurpose::Probe, reply, Some(probe)) => {
                 let checked = probe.on_reply(reply, world);
                 checked.map_err(|(what, detail)| client_failure(self.id, now, what, detail))
             }
-            (Purpose::WatchRequest(watching), Some(reply), _) => {
+            (RequestPurpose::WatchRequest(watching), Some(reply), _) => {
                 let at = now + Micros(1 << self.random.u32(12..22));
                 self.watch_transactions.extend(watching.handle_reply(reply, at));
                 Ok(())
@@ -101,7 +101,7 @@ impl Client {
 /// Checks the reply to an unrecorded request. Returns the session token, if one was requested.
 fn check_unrecorded_reply(
     client: u64,
-    purpose: &Purpose,
+    purpose: &RequestPurpose,
     completion: &Completion<'_>,
     now: Time,
 ) -> Result<Option<Vec<u8>>, Failure> {
@@ -114,9 +114,9 @@ fn check_unrecorded_reply(
         return Err(failure("the reply to a call cannot be read"));
     };
     match (purpose, reply) {
-        (Purpose::OpenSession, Reply::Bulk(token)) => Ok(Some(token)),
-        (Purpose::OpenSession, _) => Err(failure("a token was not given")),
-        (Purpose::Retry(told), _) if told != applied.value => {
+        (RequestPurpose::OpenSession, Reply::Bulk(token)) => Ok(Some(token)),
+        (RequestPurpose::OpenSession, _) => Err(failure("a token was not given")),
+        (RequestPurpose::Retry(told), _) if told != applied.value => {
             Err(failure("a command that is to happen once was told something else the second time"))
         }
         _ => Ok(None),

@@ -49,7 +49,7 @@ impl FileContents {
 
     /// Writes into the cache: durable with the next `sync`.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
-        for (at, piece) in chunks(offset, bytes, SECTOR_BYTES) {
+        for (at, piece) in aligned_chunks(offset, bytes, SECTOR_BYTES) {
             let sector = at / SECTOR_BYTES as u64;
             if !self.unsynced_sectors.contains_key(&sector) {
                 let before = self.sector(sector).copied().map(Box::new);
@@ -60,7 +60,7 @@ impl FileContents {
     }
 
     pub(super) fn write_durably(&mut self, offset: u64, bytes: &[u8]) {
-        for (at, piece) in chunks(offset, bytes, SECTOR_BYTES) {
+        for (at, piece) in aligned_chunks(offset, bytes, SECTOR_BYTES) {
             self.unsynced_sectors.remove(&(at / SECTOR_BYTES as u64));
             self.write_in_sector(at, piece);
         }
@@ -188,7 +188,11 @@ impl FileContents {
 }
 
 /// Splits `bytes` at file offsets that are multiples of `size`, and returns each chunk with its offset.
-pub(super) fn chunks(offset: u64, bytes: &[u8], size: usize) -> impl Iterator<Item = (u64, &[u8])> {
+pub(super) fn aligned_chunks(
+    offset: u64,
+    bytes: &[u8],
+    size: usize,
+) -> impl Iterator<Item = (u64, &[u8])> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
         let at = offset + (bytes.len() - rest.len()) as u64;

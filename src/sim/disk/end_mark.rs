@@ -16,7 +16,7 @@ impl Disk {
         let mark = self.core_mut(core).end_mark.as_mut();
         if let Some(write) = mark.and_then(|mark| mark.poll(now, end)) {
             let took = self.speed.write(write.bytes.len(), false, &mut self.random);
-            self.schedule(now + took, core, Operation::WriteEndMark(write));
+            self.schedule_operation(now + took, core, Operation::WriteEndMark(write));
         }
     }
 

@@ -40,7 +40,7 @@ impl Disk {
     pub(super) fn complete_map_write(&mut self, now: Time, write: MapWrite) -> Option<Output> {
         if self.is_full {
             let write = self.map_writer.pending_write.take().unwrap_or(write);
-            self.schedule(now + RETRY_DELAY, CoreId(0), Operation::WriteMap(write));
+            self.schedule_operation(now + RETRY_DELAY, CoreId(0), Operation::WriteMap(write));
             return None;
         }
         self.write_root_file(FileName::Map, &write.bytes);
@@ -65,7 +65,7 @@ impl Disk {
         self.map_writer.is_writing = true;
         // The write takes two flushes: one for the file and one for the directory.
         let took = [(); 2].map(|()| self.speed.flush_time(&mut self.random));
-        self.schedule(now + took[0] + took[1], CoreId(0), Operation::WriteMap(write));
+        self.schedule_operation(now + took[0] + took[1], CoreId(0), Operation::WriteMap(write));
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
     use sunstar_reactor::map_bytes::encode_map;
 
     use super::*;
-    use crate::disk::tests::{blank, open_settings};
+    use crate::disk::tests::{blank_disk, open_settings};
 
     fn map_write(epoch: u64) -> MapWrite {
         let mut map = open_settings().map.clone();
@@ -101,7 +101,7 @@ mod tests {
     fn a_map_write_is_atomic() {
         let mut kept: BTreeMap<(bool, u64), u32> = BTreeMap::new();
         for seed in 0..100 {
-            let mut disk = blank(seed);
+            let mut disk = blank_disk(seed);
             assert_eq!(start_disk(&mut disk), 1, "a blank disk keeps none");
             disk.write_map(Time(0), map_write(2));
             assert_eq!(poll_until(&mut disk, Time(1_000_000)), [Output::MapWritten(2)]);
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_pending_map_is_written_once_space_is_free() {
-        let mut disk = blank(1);
+        let mut disk = blank_disk(1);
         start_disk(&mut disk);
         for epoch in 2..6 {
             disk.write_map(Time(0), map_write(epoch));

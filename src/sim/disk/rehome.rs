@@ -10,7 +10,7 @@ use sunstar_wal::{BuildStep, LogBuilder, LogConfig, PayloadBudget, RecoveredGrou
 
 use super::contents::FileContents;
 use super::snapshots::snapshots_in;
-use super::start::{OpenError, Settings, read_log};
+use super::start::{OpenError, OpenSettings, read_log};
 use super::volume::{FileName, Volume};
 use super::{CoreFiles, Disk};
 
@@ -28,10 +28,10 @@ impl Disk {
     /// If the logs are unreadable, the disk is full, or a crash is injected.
     pub(super) fn reshard_cores(
         &mut self,
-        settings: &Settings<'_>,
+        settings: &OpenSettings<'_>,
         superblock: Superblock,
     ) -> Result<Superblock, OpenError> {
-        let Settings { cores: smp, segment_bytes, .. } = *settings;
+        let OpenSettings { cores: smp, segment_bytes, .. } = *settings;
         if (superblock.cores, superblock.segment_bytes) == (smp, segment_bytes) {
             return Ok(superblock);
         }
@@ -67,7 +67,7 @@ impl Disk {
     /// Reads every core's log, and assigns the groups and snapshots to their new cores.
     fn plan_reshard(
         &self,
-        settings: &Settings<'_>,
+        settings: &OpenSettings<'_>,
         superblock: &Superblock,
     ) -> Result<Vec<CoreData>, OpenError> {
         let mut homes: Vec<CoreData> = (0..settings.cores).map(|_| CoreData::default()).collect();

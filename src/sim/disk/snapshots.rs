@@ -77,7 +77,7 @@ impl Disk {
                 (self.speed.flush_time(&mut self.random), SnapshotStep::SyncRemoval(group))
             }
         };
-        self.schedule(now + took, core, Operation::Snapshot(step));
+        self.schedule_operation(now + took, core, Operation::Snapshot(step));
     }
 
     /// Completes a step of the snapshot writer, and starts the next.
@@ -103,14 +103,18 @@ impl Disk {
                 } else {
                     (took.min(CHUNK_PAUSE_MAX), SnapshotStep::Pause(snapshot))
                 };
-                self.schedule(now + took, core, Operation::Snapshot(next));
+                self.schedule_operation(now + took, core, Operation::Snapshot(next));
                 return None;
             }
             SnapshotStep::Pause(snapshot) => Output::SnapshotWritten(snapshot),
             SnapshotStep::SyncFile(whole) => {
                 files.finish_snapshot(whole);
                 let took = self.speed.flush_time(&mut self.random);
-                self.schedule(now + took, core, Operation::Snapshot(SnapshotStep::SyncName(whole)));
+                self.schedule_operation(
+                    now + took,
+                    core,
+                    Operation::Snapshot(SnapshotStep::SyncName(whole)),
+                );
                 return None;
             }
             SnapshotStep::SyncName(CompleteSnapshot { snapshot, group, index }) => {

@@ -16,7 +16,7 @@ use super::{CoreFiles, Disk, end_mark};
 
 /// The settings with which a node opens its disk.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings<'a> {
+pub struct OpenSettings<'a> {
     /// The ID of the cluster that the disk belongs to.
     pub cluster: ClusterId,
     /// The ID of the node that the disk belongs to.
@@ -101,7 +101,7 @@ impl Disk {
     ///
     /// # Panics
     /// If a process is running.
-    pub fn start(&mut self, settings: &Settings<'_>) -> Result<RecoveredDisk, OpenError> {
+    pub fn start(&mut self, settings: &OpenSettings<'_>) -> Result<RecoveredDisk, OpenError> {
         assert!(self.in_flight.is_empty(), "a process writes to it");
         let found = self.superblock()?;
         let formatted = found.is_none();
@@ -109,7 +109,8 @@ impl Disk {
         self.root_dir.sync();
         self.select_layout(&superblock)?;
         let map = self.stored_map()?.unwrap_or_else(|| settings.map.clone());
-        let superblock = self.reshard_cores(&Settings { map: &map, ..*settings }, superblock)?;
+        let superblock =
+            self.reshard_cores(&OpenSettings { map: &map, ..*settings }, superblock)?;
         self.select_layout(&superblock)?;
         for core in self.cores_mut() {
             core.sync_for_recovery();
@@ -152,7 +153,7 @@ impl Disk {
         Ok(Some(Superblock::decode([slots.0, slots.1])?.0))
     }
 
-    pub(super) fn format(&mut self, settings: &Settings<'_>) -> Superblock {
+    pub(super) fn format(&mut self, settings: &OpenSettings<'_>) -> Superblock {
         let cores = (0..settings.cores).map(|_| CoreFiles::default()).collect();
         self.dir_layouts = VecMap::from_iter([(0, cores)]);
         let groups = if settings.joining { 0 } else { settings.map.groups.len() };
@@ -256,7 +257,7 @@ pub(super) fn read_log(
     volume: &Volume,
     config: LogConfig,
     abridgement: wal::PayloadBudget,
-) -> Result<wal::Recovered, OpenError> {
+) -> Result<wal::RecoveredLog, OpenError> {
     let segments = segments_in(volume);
     let log = |source| OpenError::Log { core, source };
     let mut recovery = Recovery::with_end_mark(config, &end_mark::read_end_mark(volume, config))

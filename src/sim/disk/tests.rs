@@ -25,14 +25,14 @@ struct Writer {
     disk: Disk,
     log: Log,
     now: Time,
-    last: Index,
+    last_index: Index,
     /// The last entry index of each log write that left no entries buffered.
     flushed: BTreeMap<WriteId, Index>,
-    durable: Index,
+    durable_index: Index,
 }
 
-pub(super) fn open_settings() -> Settings<'static> {
-    Settings {
+pub(super) fn open_settings() -> OpenSettings<'static> {
+    OpenSettings {
         cluster: ClusterId(7),
         node: NodeId(1),
         map: &MAP,
@@ -43,7 +43,7 @@ pub(super) fn open_settings() -> Settings<'static> {
     }
 }
 
-pub(super) fn blank(seed: u64) -> Disk {
+pub(super) fn blank_disk(seed: u64) -> Disk {
     Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(seed))
 }
 
@@ -61,16 +61,16 @@ impl Writer {
     fn resume(disk: Disk, start: RecoveredDisk, now: Time) -> Self {
         let config = start.superblock.log_config(CORE);
         let recovered = single_core_state(start);
-        let last = entry_indexes(&recovered).last().copied().unwrap_or_default();
-        let log = Log::resume(config, recovered.log.state);
-        Self { disk, log, now, last, flushed: BTreeMap::new(), durable: last }
+        let last_index = entry_indexes(&recovered).last().copied().unwrap_or_default();
+        let log = Log::resume(config, recovered.log.log_state);
+        Self { disk, log, now, last_index, flushed: BTreeMap::new(), durable_index: last_index }
     }
 
     /// Appends an entry of `bytes` bytes, and submits the log write.
     fn append(&mut self, bytes: usize) {
-        self.last = self.last.next();
+        self.last_index = self.last_index.next();
         let entry = EntryRecord {
-            index: self.last,
+            index: self.last_index,
             term: Term(1),
             timestamp: sunstar_base::WallTime(1),
             kind: 1,
@@ -92,13 +92,13 @@ impl Writer {
         }
         // The last write contains the newest entry, unless the log still has buffered data.
         if let Some(last) = writes.last().filter(|_| !self.log.has_staged()) {
-            self.flushed.insert(last.id, self.last);
+            self.flushed.insert(last.id, self.last_index);
         }
         self.submit(writes);
     }
 
-    fn submit(&mut self, writes: Vec<sunstar_wal::Write>) {
-        for sunstar_wal::Write { id, segment, offset, bytes } in writes {
+    fn submit(&mut self, writes: Vec<sunstar_wal::SegmentWrite>) {
+        for sunstar_wal::SegmentWrite { id, segment, offset, bytes } in writes {
             self.disk.write(self.now, CORE, LogWrite { write_id: id, segment, offset, bytes });
         }
     }
@@ -121,7 +121,8 @@ impl Writer {
             Output::LogWritten(write) => {
                 let durable = self.log.write_completed(write).0;
                 let upto = self.flushed.iter().filter(|(write, _)| write.0 <= durable);
-                self.durable = upto.map(|(_, &index)| index).max().unwrap_or(self.durable);
+                self.durable_index =
+                    upto.map(|(_, &index)| index).max().unwrap_or(self.durable_index);
             }
             Output::SegmentReady(segment) => {
                 self.log.segment_ready(segment);
@@ -136,7 +137,7 @@ impl Writer {
 const LONG_WAIT: Micros = Micros::from_secs(10);
 
 fn writer_with_entry(seed: u64) -> Writer {
-    let mut disk = blank(seed);
+    let mut disk = blank_disk(seed);
     let start = disk.start(&open_settings()).expect("nothing is damaged");
     let mut writer = Writer::resume(disk, start, Time(1_000_000));
     writer.append(100);
@@ -152,7 +153,7 @@ fn a_log_is_recovered_after_a_restart() {
         writer.wait(Micros::from_millis(1));
     }
     writer.wait(LONG_WAIT);
-    assert_eq!(writer.durable, writer.last);
+    assert_eq!(writer.durable_index, writer.last_index);
     writer.disk.crash_process();
     let superblock = writer.disk.inspect().expect("undamaged").0;
     let start = writer.disk.start(&open_settings()).expect("undamaged");
@@ -171,7 +172,7 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
             writer.append(random.usize(0..5_000));
             writer.wait(Micros(random.u64(0..400)));
         }
-        let durable = writer.durable;
+        let durable = writer.durable_index;
         if random.bool() {
             writer.disk.crash_process();
         } else {
@@ -220,7 +221,7 @@ impl Writer {
 
     /// Asserts that a restart either recovers all entries or reports damage.
     fn assert_nothing_is_lost_silently(&mut self, what: &str) -> RecoveryOutcome {
-        let last = self.last;
+        let last = self.last_index;
         match self.restart() {
             Err(_) => RecoveryOutcome::Refused,
             Ok(found) if found.log.damage.is_empty() => {
@@ -294,13 +295,17 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
         writer.disk.crash_process();
         assert!(writer.disk.lose_tail(), "{seed}");
         let cores = 1 + u16::from(seed % 2 == 0);
-        let start = writer.disk.start(&Settings { cores, ..open_settings() }).expect("it starts");
+        let start =
+            writer.disk.start(&OpenSettings { cores, ..open_settings() }).expect("it starts");
         let home = &start.cores[usize::from(ShardMap::home_core(GROUP, cores).0)];
         let doubt = home.log.groups.get(&GROUP).map(|group| group.loss_kind().is_some());
         assert!(doubt.unwrap_or(home.log.has_unknown_loss), "{seed}");
-        assert!(entry_indexes(home).last() < Some(&writer.last), "{seed}");
+        assert!(entry_indexes(home).last() < Some(&writer.last_index), "{seed}");
     }
-    assert!(!blank(1).lose_tail() && !sealed_writer(1, 3).disk.lose_tail(), "nothing is marked");
+    assert!(
+        !blank_disk(1).lose_tail() && !sealed_writer(1, 3).disk.lose_tail(),
+        "nothing is marked"
+    );
 }
 
 /// The only batch that reveals the lost write is still in the cache when the power fails.
@@ -312,7 +317,7 @@ fn an_undetectable_lost_write_is_restored() {
         writer.append(500);
         assert!(writer.disk.has_pending_damage(), "the write is under way");
         writer.wait(LONG_WAIT);
-        let acknowledged = writer.durable;
+        let acknowledged = writer.durable_index;
         writer.append(500);
         writer.disk.crash_process();
         writer.disk.lose_power();
@@ -332,15 +337,15 @@ fn a_failed_write_is_fatal_and_may_be_partly_stored() {
     let (mut there, mut not_there) = (0, 0);
     for seed in 0..60 {
         let mut writer = sealed_writer(seed, 3);
-        let before = writer.last;
+        let before = writer.last_index;
         writer.disk.fail_write(CORE, WriteFault::Failed);
         writer.append(5_000);
         writer.now = writer.disk.deadline().expect("a write is under way");
         assert_eq!(writer.disk.poll(writer.now), Some((CORE, Output::WriteFailed)));
         let found = writer.restart().expect("torn, if anything");
         let last = entry_indexes(&found).last().copied();
-        assert!(last == Some(before) || last == Some(writer.last), "{seed}: {last:?}");
-        there += u32::from(last == Some(writer.last));
+        assert!(last == Some(before) || last == Some(writer.last_index), "{seed}: {last:?}");
+        there += u32::from(last == Some(writer.last_index));
         not_there += u32::from(last == Some(before));
     }
     assert!(there > 0 && not_there > 30, "{there}, {not_there}");
@@ -406,7 +411,7 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
     while !named(&writer.disk) {
         writer.wait(Micros(50));
     }
-    let (durable, mut disk) = (writer.durable, writer.disk);
+    let (durable, mut disk) = (writer.durable_index, writer.disk);
     disk.crash_process();
     let mut unsettled = disk.cores()[0].volume.clone();
     let start = disk.start(&open_settings()).expect("nothing is damaged");
@@ -415,7 +420,7 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
         disk.cores_mut()[0].volume = unsettled;
     }
     let mut writer = Writer::resume(disk, start, writer.now);
-    assert!(writer.last >= durable, "{seed}");
+    assert!(writer.last_index >= durable, "{seed}");
     let spare = |writer: &Writer| writer.disk.cores()[0].segments.list().len();
     assert!(spare(&writer) > 1, "{seed}: the new segment is there");
     // Append too little to need another segment, whose creation would sync the directory.
@@ -423,7 +428,7 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
         writer.append(9_000);
         writer.wait(Micros::from_millis(1));
     }
-    let durable = writer.durable;
+    let durable = writer.durable_index;
     writer.disk.lose_power();
     let found = writer.disk.start(&open_settings()).map(single_core_state);
     found.is_ok_and(|found| entry_indexes(&found).last().is_some_and(|&last| last >= durable))
@@ -441,7 +446,7 @@ fn startup_must_sync_the_superblock() {
     let mut lost = 0;
     for seed in 0..20 {
         for settles in [true, false] {
-            let mut disk = blank(seed);
+            let mut disk = blank_disk(seed);
             disk.format(&open_settings());
             disk.crash_process();
             if settles {
@@ -463,7 +468,7 @@ fn recover_entries(
     cores: u16,
     crashes_in_reshard: bool,
 ) -> Result<Vec<Index>, OpenError> {
-    let start = disk.start(&Settings { cores, crashes_in_reshard, ..open_settings() })?;
+    let start = disk.start(&OpenSettings { cores, crashes_in_reshard, ..open_settings() })?;
     assert_eq!((start.superblock.cores, start.cores.len()), (cores, usize::from(cores)));
     let home = usize::from(ShardMap::home_core(GROUP, cores).0);
     let mut others = start.cores.iter().enumerate().filter(|&(core, _)| core != home);
@@ -476,7 +481,7 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
     let (mut old, mut new) = (0, 0);
     for seed in 0..60 {
         let mut writer = sealed_writer(seed, 20);
-        let all: Vec<Index> = (1..=writer.last.0).map(Index).collect();
+        let all: Vec<Index> = (1..=writer.last_index.0).map(Index).collect();
         writer.disk.crash_process();
         let mut disk = writer.disk;
         for smp in [3, 2, 1] {
@@ -502,7 +507,7 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
 fn write_errors_and_unused_cores_have_no_pending_damage() {
     let mut writer = sealed_writer(1, 1);
     assert!(writer.disk.fail_write(CORE, WriteFault::Failed) && !writer.disk.has_pending_damage());
-    let mut disk = blank(1);
+    let mut disk = blank_disk(1);
     disk.start(&open_settings()).expect("blank");
     assert!(!disk.fail_write(CORE, WriteFault::Lost) && !disk.has_pending_damage());
 }

@@ -2,7 +2,7 @@
 
 use sunstar_base::Micros;
 use sunstar_peering::InitialState;
-use sunstar_placement::REPLICAS;
+use sunstar_placement::DEFAULT_REPLICAS;
 
 use super::clients::CLUSTERS_MAX;
 use super::{Host, LifecycleRun, NodeInstance};
@@ -46,7 +46,7 @@ impl LifecycleRun<'_, '_> {
     fn resize_cluster(&mut self, cluster: usize) -> Result<(), Failure> {
         let size = self.members(cluster).len();
         self.schedule_random_faults(cluster);
-        if size <= self.random.usize(REPLICAS..MEMBERS_MAX) {
+        if size <= self.random.usize(DEFAULT_REPLICAS..MEMBERS_MAX) {
             return self.add_node(cluster);
         }
         let node = self.any_member(cluster);
@@ -60,13 +60,14 @@ impl LifecycleRun<'_, '_> {
     fn migrate_hosts(&mut self, cluster: usize) -> Result<(), Failure> {
         self.record_event(cluster, "migrate");
         if self.random.bool() {
-            (self.members(cluster).len()..2 * REPLICAS).try_for_each(|_| self.add_node(cluster))?;
+            (self.members(cluster).len()..2 * DEFAULT_REPLICAS)
+                .try_for_each(|_| self.add_node(cluster))?;
         }
-        for node in self.members(cluster).into_iter().take(REPLICAS) {
-            if self.members(cluster).len() == REPLICAS {
+        for node in self.members(cluster).into_iter().take(DEFAULT_REPLICAS) {
+            if self.members(cluster).len() == DEFAULT_REPLICAS {
                 self.add_node(cluster)?;
             }
-            if self.members(cluster).len() > REPLICAS {
+            if self.members(cluster).len() > DEFAULT_REPLICAS {
                 self.schedule_random_faults(cluster);
                 self.decommission(node)?;
                 self.await_healthy(cluster)?;
@@ -112,7 +113,7 @@ impl LifecycleRun<'_, '_> {
     fn replace_disk(&mut self, node: NodeInstance) -> Result<(), Failure> {
         let cluster = node.cluster;
         if !self.is_initial_node(node) {
-            self.start_joined(node, self.map(cluster).expect("all run").clone());
+            self.start_joined(node, self.newest_map(cluster).expect("all run").clone());
             return self.readmit(node);
         }
         let state = self.clusters[cluster].initial_state;
@@ -198,8 +199,9 @@ impl LifecycleRun<'_, '_> {
 
     /// Kills all members that hold neither keys nor the shard master, then restarts or decommissions each.
     fn lose_spares(&mut self, cluster: usize) -> Result<(), Failure> {
-        (self.members(cluster).len()..REPLICAS + 2).try_for_each(|_| self.add_node(cluster))?;
-        let map = self.map(cluster).expect("all run");
+        (self.members(cluster).len()..DEFAULT_REPLICAS + 2)
+            .try_for_each(|_| self.add_node(cluster))?;
+        let map = self.newest_map(cluster).expect("all run");
         let holds = |node: &NodeInstance| {
             let owners = map.groups.iter().filter(|it| !map.owned_slots(it.id).is_empty());
             owners.chain([&map.meta]).any(|it| it.members.contains(&node.node_id))

@@ -45,13 +45,13 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// The newest map that a running member has.
-    pub(super) fn map(&self, cluster: usize) -> Option<&ShardMap> {
+    pub(super) fn newest_map(&self, cluster: usize) -> Option<&ShardMap> {
         let running = self.clusters[cluster].members.iter().filter_map(|&it| self.process(it));
         running.map(|it| &**it.peering().map()).max_by_key(|map| map.epoch)
     }
 
     /// Each group's leader, and the members that it knows.
-    pub(super) fn groups(
+    pub(super) fn group_memberships(
         &self,
         cluster: usize,
     ) -> Result<Vec<(NodeInstance, GroupMembers)>, String> {
@@ -62,7 +62,7 @@ impl LifecycleRun<'_, '_> {
             let latest = led.iter().filter(|it| it.1.group == info.id).max_by_key(|it| it.1.term);
             latest.cloned().ok_or_else(|| format!("{} of cluster {cluster} has no leader", info.id))
         };
-        self.map(cluster).ok_or("no member runs")?.all_groups().map(latest).collect()
+        self.newest_map(cluster).ok_or("no member runs")?.all_groups().map(latest).collect()
     }
 
     /// Describes every installed node and its replicas, one per line.
@@ -91,7 +91,7 @@ impl LifecycleRun<'_, '_> {
 
     /// Returns each group's members, or an error unless all nodes are connected and all groups match the newest map.
     fn converged_groups(&self, cluster: usize) -> Result<Vec<GroupMembers>, String> {
-        let map = self.map(cluster).ok_or("no member runs")?;
+        let map = self.newest_map(cluster).ok_or("no member runs")?;
         for node in self.members(cluster) {
             let peering =
                 self.process(node).ok_or_else(|| format!("{node:?} does not run"))?.peering();
@@ -113,7 +113,7 @@ impl LifecycleRun<'_, '_> {
                 && it.learners.is_empty();
             if has_slots && has_voters { Ok(it) } else { Err(format!("{it:?} is to be {info:?}")) }
         };
-        map.all_groups().zip(self.groups(cluster)?).map(check).collect()
+        map.all_groups().zip(self.group_memberships(cluster)?).map(check).collect()
     }
 
     fn check_caught_up(&self, node: NodeInstance, groups: &[GroupMembers]) -> Result<(), String> {

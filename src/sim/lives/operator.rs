@@ -2,7 +2,7 @@
 
 use sunstar_base::{CoreId, NodeId};
 use sunstar_peering::InitialState;
-use sunstar_placement::{REPLICAS, ShardMap};
+use sunstar_placement::{DEFAULT_REPLICAS, ShardMap};
 use sunstar_reactor::{AdminOutcome, GroupError, GroupOperation, Input, PlacementOperation};
 
 use super::{Cluster, Host, LifecycleRun, NodeInstance};
@@ -29,7 +29,7 @@ impl LifecycleRun<'_, '_> {
         }
         self.await_healthy(cluster)?;
         self.clusters[cluster].identity = self.world.nodes[&hosts[0]].identity.cluster;
-        (hosts.len()..REPLICAS).try_for_each(|_| self.add_node(cluster))?;
+        (hosts.len()..DEFAULT_REPLICAS).try_for_each(|_| self.add_node(cluster))?;
         Ok(cluster)
     }
 
@@ -44,7 +44,10 @@ impl LifecycleRun<'_, '_> {
         self.edit_map(cluster, &join_operation(node.node_info()))?;
         let id = node.node_id;
         let map = self.retry_until_ok("no map names a node that was added", |run| {
-            run.map(cluster).filter(|map| map.node(id).is_some()).cloned().ok_or_else(String::new)
+            run.newest_map(cluster)
+                .filter(|map| map.node(id).is_some())
+                .cloned()
+                .ok_or_else(String::new)
         })?;
         self.clusters[cluster].members.push(node);
         self.start_joined(node, map);
@@ -71,7 +74,7 @@ impl LifecycleRun<'_, '_> {
             process.map(|it| it.incarnation).ok_or_else(|| format!("{node:?}"))
         })?;
         self.retry_until_ok("a wiped node cannot be replaced", |run| {
-            let mut groups = run.groups(cluster)?;
+            let mut groups = run.group_memberships(cluster)?;
             groups.retain(|(_, it)| {
                 let is_out = it.incarnations.get(&node_id) == Some(&incarnation)
                     || it.replicas.iter().all(|replica| replica.node != node_id);
@@ -81,7 +84,7 @@ impl LifecycleRun<'_, '_> {
                 let (group, operation) =
                     (members.group, GroupOperation::Replace { node: node_id, incarnation });
                 let core = ShardMap::home_core(group, run.world.nodes[&leader.host].core_count());
-                run.send(*leader, core, Input::AdminGroup { ticket: 0, group, operation });
+                run.send_input(*leader, core, Input::AdminGroup { ticket: 0, group, operation });
             }
             let by = run.any_member(cluster);
             let World { nodes, env, .. } = &mut run.world;
@@ -111,15 +114,19 @@ impl LifecycleRun<'_, '_> {
                 }
             }
             let asked = run.any_member(cluster);
-            run.send(asked, CoreId(0), Input::Placement { ticket, operation: operation.clone() });
+            run.send_input(
+                asked,
+                CoreId(0),
+                Input::Placement { ticket, operation: operation.clone() },
+            );
             Err(format!("{operation:?}: {obstacle}"))
         })
     }
 
-    fn send(&mut self, node: NodeInstance, core: CoreId, input: Input<'static>) {
+    fn send_input(&mut self, node: NodeInstance, core: CoreId, input: Input<'static>) {
         let World { nodes, env, .. } = &mut self.world;
         if let Some(process) = nodes.get_mut(&node.host).and_then(|it| it.process.as_mut()) {
-            process.push(env, core, InboxItem::Input(input));
+            process.push_input(env, core, InboxItem::Input(input));
         }
     }
 }

@@ -25,7 +25,7 @@ use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 
 use self::operations::{Activity, ELEMENT_COUNT, Expected, KeyPrefixes, RoundKind};
-use super::observations::Results;
+use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
@@ -135,7 +135,7 @@ impl Bank {
         number: u64,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
         let caller = &mut self.clients[at].sender;

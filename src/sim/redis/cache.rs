@@ -15,7 +15,7 @@ use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_client::Reply;
 use sunstar_reactor::ReplicaView;
 
-use super::observations::Results;
+use super::observations::Observations;
 use crate::probes::Violation;
 use crate::world::World;
 
@@ -64,7 +64,7 @@ impl Cache {
     }
 
     /// Advances the check for lost invalidations. Returns whether to send a `PING`.
-    pub(super) fn audit(&mut self, node: NodeId, world: &World, ledger: &Results) -> bool {
+    pub(super) fn audit(&mut self, node: NodeId, world: &World, ledger: &Observations) -> bool {
         if let AuditPhase::Idle = self.audit {
             for (key, copy) in &mut self.values {
                 copy.is_stale = ledger.has_changed(key, copy.length, copy.received_at);

@@ -7,7 +7,7 @@ use sunstar_history::{Begun, Operation, Outcome, Record};
 
 use super::cache::Cache;
 use super::connection::{Connection, PendingReply};
-use super::observations::Results;
+use super::observations::Observations;
 use super::request::{Form, Request, encode_command, is_refusal};
 use crate::client::{LOCAL_ID_BITS, Records};
 use crate::environment::flip_bit;
@@ -92,7 +92,12 @@ impl RedisClient {
     }
 
     /// Sends the requests that are due, and sets the timer. Starts new pipelines only if a workload is given.
-    pub(crate) fn poll(&mut self, habits: Option<&Workload>, world: &mut World, ledger: &Results) {
+    pub(crate) fn poll(
+        &mut self,
+        habits: Option<&Workload>,
+        world: &mut World,
+        ledger: &Observations,
+    ) {
         let now = world.now();
         let habits =
             habits.filter(|it| now >= self.idle_until && self.pending_count() < it.outstanding_max);
@@ -131,7 +136,7 @@ impl RedisClient {
         &mut self,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         let found =
             self.connections.iter_mut().find(|(_, it)| Some(it.id) == happened.connection());
@@ -217,7 +222,7 @@ impl RedisClient {
         now: Time,
         awaited: PendingReply,
         replies: &[Reply],
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         match (awaited, replies) {
             (PendingReply::Request(request), _) => {
@@ -243,7 +248,7 @@ impl RedisClient {
         now: Time,
         mut request: Request,
         replies: &[Reply],
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         let unfit = |request: &Request| {
             let detail = format!("{request:?}: {replies:?}");

@@ -18,7 +18,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
-use super::observations::Results;
+use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
@@ -85,7 +85,7 @@ impl CollectionClients {
         number: u64,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
         let Some(reply) = client.sender.handle(happened, world, ledger) else { return Ok(()) };

@@ -7,7 +7,7 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::{ReadError, Reader, Token};
 
 use super::cache::Cache;
-use super::observations::Results;
+use super::observations::Observations;
 use super::request::{Form, Request, encode_command};
 use crate::node::Membership;
 use crate::packet::Port;
@@ -92,7 +92,7 @@ impl Connection {
     ///
     /// # Panics
     /// If the node sends invalid RESP or an unsolicited reply.
-    pub(super) fn poll(&mut self, ledger: &mut Results) -> Option<(PendingReply, Vec<Reply>)> {
+    pub(super) fn poll(&mut self, ledger: &mut Observations) -> Option<(PendingReply, Vec<Reply>)> {
         loop {
             let mut reader = Reader::new(&self.input);
             let reply = parse_reply(&mut reader)?;

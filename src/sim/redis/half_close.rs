@@ -7,7 +7,7 @@ use sunstar_base::{ConnectionId, NodeId};
 use sunstar_client::Reply;
 
 use super::connection::{Connection, PendingReply};
-use super::observations::Results;
+use super::observations::Observations;
 use crate::client::LOCAL_ID_BITS;
 use crate::packet::Port;
 use crate::world::{ClientEvent, World};
@@ -61,7 +61,7 @@ impl HalfCloseClients {
         &mut self,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> bool {
         let Some(visit) = happened.connection().and_then(|id| self.connections.get_mut(&id)) else {
             return false;

@@ -9,7 +9,7 @@ use super::order::{OrderKey, Pipelines};
 use crate::workload::LIST_PREFIX;
 
 #[derive(Debug, Default)]
-pub(crate) struct Results {
+pub(crate) struct Observations {
     pub(crate) pipelines: Pipelines,
     /// Counts of notable events, which show that the checks were exercised.
     pub(crate) event_counts: BTreeMap<&'static str, u64>,
@@ -19,7 +19,7 @@ pub(crate) struct Results {
     overwritten_at: BTreeMap<Vec<u8>, Time>,
 }
 
-impl Results {
+impl Observations {
     pub(crate) fn count(&mut self, event: &'static str) {
         *self.event_counts.entry(event).or_default() += 1;
     }

@@ -12,7 +12,7 @@ use sunstar_client::Reply;
 use sunstar_placement::Layout;
 
 use super::connection::{Connection, PendingReply};
-use super::observations::Results;
+use super::observations::Observations;
 use crate::client::LOCAL_ID_BITS;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
@@ -119,7 +119,7 @@ impl PipelineChecker {
         number: u64,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
         let lap = self.clients[at].handle(happened, world, ledger);
@@ -234,7 +234,7 @@ impl PipelineClient {
         &mut self,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Option<Pipeline> {
         let connection =
             self.connection.as_mut().filter(|it| Some(it.id) == happened.connection())?;

@@ -89,7 +89,11 @@ impl Request {
         if replies.len() != self.commands.len() {
             return None;
         }
-        self.commands.iter().zip(replies).map(|(it, reply)| decode(&it.operation, reply)).collect()
+        self.commands
+            .iter()
+            .zip(replies)
+            .map(|(it, reply)| decode_answer(&it.operation, reply))
+            .collect()
     }
 }
 
@@ -119,7 +123,7 @@ fn encode_operation(prefix: &[&[u8]], Begun { key, operation, .. }: &Begun, out:
     }
 }
 
-fn decode(operation: &Operation, reply: &Reply) -> Option<Answer> {
+fn decode_answer(operation: &Operation, reply: &Reply) -> Option<Answer> {
     let (status, number, value) = match (operation, reply) {
         (Operation::Get, Reply::Bulk(value)) => (Status::Done, 0, Some(value.clone())),
         (Operation::Get, Reply::Null) | (Operation::Delete, Reply::Integer(0)) => {

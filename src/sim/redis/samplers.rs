@@ -17,7 +17,7 @@ use sunstar_generator::{self as generator, Sample};
 use sunstar_kv::{Command, Machine, Operation, Position};
 
 use super::bank::{INTERVAL_FACTOR, NOT_READY_ERRORS};
-use super::observations::Results;
+use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
@@ -66,7 +66,7 @@ struct CommandFuzzer {
     random: Rng,
     sender: RetryingSender,
     reference_model: (Machine, SessionId),
-    rounds: u64,
+    round_count: u64,
     round: Option<FuzzRound>,
     idle_until: Time,
 }
@@ -107,7 +107,7 @@ impl Fuzzers {
                 random: random.fork(),
                 sender: RetryingSender::new(id, random.fork()),
                 reference_model: (machine, session),
-                rounds: 0,
+                round_count: 0,
                 round: None,
                 idle_until: Time(0),
             }
@@ -141,7 +141,7 @@ impl Fuzzers {
         number: u64,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         let CommandFuzzer { sender, round, .. } =
             self.fuzzers.iter_mut().find(|it| it.id == number).expect("it has it");
@@ -167,10 +167,15 @@ impl CommandFuzzer {
     }
 
     fn random_round(&mut self, places: &[String]) -> FuzzRound {
-        self.rounds += 1;
+        self.round_count += 1;
         let random = &mut self.random;
         let keys = std::array::from_fn(|at| {
-            format!("{}:{}.{}.{at}:", places[random.usize(..places.len())], self.id, self.rounds)
+            format!(
+                "{}:{}.{}.{at}:",
+                places[random.usize(..places.len())],
+                self.id,
+                self.round_count
+            )
         });
         // Prefer blocking and multi-key commands: they are rare, and have the most code paths in a gateway.
         let rows: Vec<_> = generator::group_commands().filter(|row| !row.keys.is_empty()).collect();
@@ -221,7 +226,7 @@ impl CommandFuzzer {
 }
 
 impl FuzzRound {
-    fn check_reply(&mut self, reply: &Reply, ledger: &mut Results) -> Result<(), Violation> {
+    fn check_reply(&mut self, reply: &Reply, ledger: &mut Observations) -> Result<(), Violation> {
         let (step, line, expected) = self.steps.pop_front().expect("it was sent");
         // A not-ready error does not show whether earlier attempts ran at other nodes.
         self.is_state_unknown |= matches!(reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)));

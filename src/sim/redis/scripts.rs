@@ -12,7 +12,7 @@ use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_kv::Limits;
 
-use super::observations::Results;
+use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::plan::HIGH_WORK_LIMIT;
 use crate::probes::Violation;
@@ -31,7 +31,7 @@ const DETERMINISM_SCRIPT: &str = "
     return runs";
 
 /// Scripts that fail after they have written, with the start of their errors.
-const FAILING: (&str, &str) = ("error(tostring({}))", "ERR user_script");
+const FAILING_SCRIPT: (&str, &str) = ("error(tostring({}))", "ERR user_script");
 const LOOPING_SCRIPT: (&str, &str) = (
     "for i = 1, math.huge do if i % 1e4 == 0 then redis.call('sadd', KEYS[2], i) end end",
     "ERR Script exceeded the limit of",
@@ -125,7 +125,7 @@ impl ScriptClient {
         &mut self,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Result<(), Violation> {
         let Some(reply) = self.sender.handle(happened, world, ledger) else { return Ok(()) };
         let (command, _) = self.sender.command.take().expect("it was answered");
@@ -142,11 +142,15 @@ impl ScriptClient {
             }
             // An earlier attempt, whose connection broke, exceeded the limit in the same log entry.
             (Expected::Error(start), Reply::Error(error))
-                if start != FAILING.1 && error.starts_with("ERR not executed: the same script") => {
-            }
+                if start != FAILING_SCRIPT.1
+                    && error.starts_with("ERR not executed: the same script") => {}
             (Expected::Error(start), Reply::Error(error)) if error.starts_with(start) => {
-                self.runs += i64::from(start == FAILING.1);
-                ledger.count(if start == FAILING.1 { "script failed" } else { "script exceeded" });
+                self.runs += i64::from(start == FAILING_SCRIPT.1);
+                ledger.count(if start == FAILING_SCRIPT.1 {
+                    "script failed"
+                } else {
+                    "script exceeded"
+                });
             }
             (expected, reply) => {
                 let detail = format!("{command}: {reply:?}, not {expected:?} after {}", self.runs);
@@ -158,15 +162,20 @@ impl ScriptClient {
 
     fn start_command(&mut self, choice: u8, now: Time) {
         let keys = format!("2 {}", SCRIPT_KEYS.join(" "));
-        let failing =
-            |(body, error)| (format!("EVAL {} {keys}", script(body)), Expected::Error(error));
+        let failing = |(body, error)| {
+            (format!("EVAL {} {keys}", counting_script(body)), Expected::Error(error))
+        };
         let (command, expected) = match (choice, &self.sha) {
             (0, _) => {
                 let source = single_word("return tonumber(redis.call('get', KEYS[1]) or 0)");
                 (format!("EVAL_RO {source} {keys}"), Expected::RunCount(0))
             }
-            (1, _) => failing(self.over_limit_script.take_if(|_| self.runs > 0).unwrap_or(FAILING)),
-            (2..5, None) => (format!("SCRIPT LOAD {}", script(DETERMINISM_SCRIPT)), Expected::Sha),
+            (1, _) => {
+                failing(self.over_limit_script.take_if(|_| self.runs > 0).unwrap_or(FAILING_SCRIPT))
+            }
+            (2..5, None) => {
+                (format!("SCRIPT LOAD {}", counting_script(DETERMINISM_SCRIPT)), Expected::Sha)
+            }
             (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), Expected::RunCount(1)),
             (5..8, _) if self.has_function => {
                 (format!("FCALL curious {keys}"), Expected::RunCount(1))
@@ -174,13 +183,14 @@ impl ScriptClient {
             (5..8, _) => {
                 let library = single_word(&format!(
                     "#!lua name=sim\nredis.register_function('curious', function(KEYS) {} end)",
-                    script(DETERMINISM_SCRIPT)
+                    counting_script(DETERMINISM_SCRIPT)
                 ));
                 (format!("FUNCTION LOAD REPLACE {library}"), Expected::Library)
             }
             // Vary the source text, so that gateways keep registering new scripts.
             _ => {
-                let source = script(&format!("{DETERMINISM_SCRIPT} -- {}", self.random.u8(..8)));
+                let source =
+                    counting_script(&format!("{DETERMINISM_SCRIPT} -- {}", self.random.u8(..8)));
                 (format!("EVAL {source} {keys}"), Expected::RunCount(1))
             }
         };
@@ -190,7 +200,7 @@ impl ScriptClient {
     }
 }
 
-fn script(body: &str) -> String {
+fn counting_script(body: &str) -> String {
     single_word(&format!("local runs = redis.call('incr', KEYS[1]) {body}"))
 }
 

@@ -6,7 +6,7 @@ use sunstar_client::Reply;
 use sunstar_commands::Command;
 
 use super::connection::{Connection, PendingReply};
-use super::observations::Results;
+use super::observations::Observations;
 use super::request::is_refusal;
 use crate::client::LOCAL_ID_BITS;
 use crate::packet::Port;
@@ -101,7 +101,7 @@ impl RetryingSender {
         &mut self,
         happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Results,
+        ledger: &mut Observations,
     ) -> Option<Reply> {
         let connection =
             self.connection.as_mut().filter(|it| Some(it.id) == happened.connection())?;

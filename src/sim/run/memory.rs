@@ -9,7 +9,7 @@ use sunstar_base::{Micros, NodeId, Slot};
 use sunstar_client::{Rejection, Reply};
 
 use super::Run;
-use super::trials::{REPLY_TIMEOUT, TAGS};
+use super::trials::{HASH_TAGS, REPLY_TIMEOUT};
 use crate::trials::{FILLER_VALUE_BYTES, Status, filler_key};
 use crate::verdict::Failure;
 
@@ -44,7 +44,9 @@ impl Run<'_, '_> {
         }
         self.tester.has_stopped = true;
         self.run_while(self.world.now() + REPLY_TIMEOUT, Self::has_pending_trials)?;
-        self.run_deletions(&TAGS.map(|tag| delete_request(&format!("{{{tag}}}"), 0..2 * values)))
+        self.run_deletions(
+            &HASH_TAGS.map(|tag| delete_request(&format!("{{{tag}}}"), 0..2 * values)),
+        )
     }
 
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.

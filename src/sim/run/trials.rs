@@ -12,14 +12,14 @@ use crate::trials::{LimitTrials, Payload, Status};
 use crate::verdict::Failure;
 
 /// The hash tags of the limit tests' keys. Other clients use the same slots.
-pub(super) const TAGS: [&str; 2] = ["tag0", "other"];
+pub(super) const HASH_TAGS: [&str; 2] = ["tag0", "other"];
 
 /// The approximate number of limit test batches per run, and the maximum number of new tests in a batch.
 const BATCHES_PER_RUN: u64 = 10;
 const TRIALS_PER_BATCH_MAX: usize = 4;
 
 /// The placeholder test number of the request that opens the `ONCE` session.
-const OPEN_ID: usize = usize::MAX;
+const OPEN_SESSION_ID: usize = usize::MAX;
 
 /// The time limit for a request to a cluster without faults.
 pub(super) const REPLY_TIMEOUT: Micros = Micros::from_secs(60);
@@ -69,7 +69,7 @@ impl Run<'_, '_> {
         }
         let LimitTester { trials, retries, random, .. } = &mut self.tester;
         let (is_redis, tag) =
-            (self.plan.gateway_config.is_some() && random.bool(), TAGS[random.usize(..2)]);
+            (self.plan.gateway_config.is_some() && random.bool(), HASH_TAGS[random.usize(..2)]);
         let mut batch = std::mem::take(retries);
         batch.retain(|&number| !is_redis || trials.get(number).redis_commands().len() == 1);
         for _ in 0..random.usize(1..=TRIALS_PER_BATCH_MAX) {
@@ -90,11 +90,11 @@ impl Run<'_, '_> {
         let client = self.clients.get_mut(&client).filter(|client| client.is_active());
         for (number, told) in client.map(Client::take_trial_outcomes).unwrap_or_default() {
             match (number, told) {
-                (OPEN_ID, Status::Reply(Reply::Bulk(token))) => {
+                (OPEN_SESSION_ID, Status::Reply(Reply::Bulk(token))) => {
                     let token = token.escape_ascii().to_string();
                     self.tester.trials.session_token.get_or_insert(token);
                 }
-                (OPEN_ID, _) => {}
+                (OPEN_SESSION_ID, _) => {}
                 (_, told) => self.record_trial_outcome(number, &told)?,
             }
         }
@@ -166,7 +166,13 @@ impl Run<'_, '_> {
         let Some((&number, client)) = random.choice(clients) else { return Ok(()) };
         let now = self.world.now();
         if trials.session_token.is_none() {
-            client.submit_limit_test(OPEN_ID, TAGS[0], &call_of(["SESSION", "OPEN"]), false, now);
+            client.submit_limit_test(
+                OPEN_SESSION_ID,
+                HASH_TAGS[0],
+                &call_of(["SESSION", "OPEN"]),
+                false,
+                now,
+            );
         }
         for &number in batch {
             let trial = trials.begin_attempt(number);

@@ -54,7 +54,7 @@ impl Collection<'_> {
     }
 
     /// Sets a field that expires at `deadline`, or never if that is 0. Returns whether the field is new.
-    pub fn put_until(&mut self, name: &[u8], value: &[u8], deadline: u64) -> bool {
+    pub fn put_with_deadline(&mut self, name: &[u8], value: &[u8], deadline: u64) -> bool {
         if deadline == 0 && !self.has_deadlines() {
             return self.put(name, value);
         }
@@ -79,7 +79,7 @@ impl Collection<'_> {
             return self.put(name, value);
         }
         let deadline = self.field(name).map_or(0, |field| field.deadline);
-        self.put_until(name, value, deadline)
+        self.put_with_deadline(name, value, deadline)
     }
 
     /// Changes the deadline of an existing field. Zero removes the deadline.
@@ -87,7 +87,7 @@ impl Collection<'_> {
         let Some(field) = self.field(name) else { return };
         let mut value = Vec::with_capacity(field.value.len());
         sunstar_meter::append_with_yields(&mut value, field.value);
-        self.put_until(name, &value, deadline);
+        self.put_with_deadline(name, &value, deadline);
     }
 
     /// Returns a copy with all field deadlines shifted by `by_ms` milliseconds.
@@ -99,7 +99,7 @@ impl Collection<'_> {
         let mut copy = Collection::new(Kind::Hash);
         for (Element { name, value }, deadline) in fields {
             let later = deadline.saturating_add_signed(by_ms).clamp(1, DEADLINE_MAX);
-            copy.put_until(name, value, if deadline == 0 { 0 } else { later });
+            copy.put_with_deadline(name, value, if deadline == 0 { 0 } else { later });
         }
         copy
     }

@@ -27,7 +27,7 @@ const LIST_ITEM_BYTES: u64 = 8;
 const HASHED_ITEM_BYTES: u64 = 16;
 const SCORED_ITEM_BYTES: u64 = 12;
 
-const ROW_BYTES: u64 = 16;
+const DEADLINE_ROW_BYTES: u64 = 16;
 
 /// The overheads under cluster versions 4 and 5: per collection, per item, per leaf (with its share of the branches),
 /// and per deadline index row (with its share of a leaf).
@@ -63,7 +63,11 @@ impl Large {
             }
         };
         let timed = self.expiring_len();
-        let rows = if timed > LINEAR_SCAN_MAX { tree_memory(timed as u64 * ROW_BYTES) } else { 0 };
+        let rows = if timed > LINEAR_SCAN_MAX {
+            tree_memory(timed as u64 * DEADLINE_ROW_BYTES)
+        } else {
+            0
+        };
         COLLECTION_OVERHEAD + trees + rows + self.partial_item_bytes()
     }
 
@@ -119,7 +123,9 @@ mod tests {
                 Kind::Stream => _ = all.put(&id.to_be_bytes(), &value),
                 Kind::SortedSet => all.set_score(&[&name, &value[..]].concat(), spread.into()),
                 Kind::Set => _ = all.add(&[&name, &value[..]].concat()),
-                Kind::Hash if size == 0 => _ = all.put_until(&name, &[], u64::from(spread) + 1),
+                Kind::Hash if size == 0 => {
+                    _ = all.put_with_deadline(&name, &[], u64::from(spread) + 1);
+                }
                 Kind::Hash => _ = all.put(&name, &value),
             }
         }
@@ -129,7 +135,7 @@ mod tests {
     /// Returns the allocated bytes as a percentage of the memory estimate.
     fn allocated_percent(all: &mut Collection<'_>) -> u64 {
         let large = all.make_large();
-        let trees = large.items.allocated_bytes() + large.index.allocated_bytes();
+        let trees = large.items.allocated_bytes() + large.secondary_index.allocated_bytes();
         100 * (COLLECTION_OVERHEAD + trees) / large.memory_bytes()
     }
 

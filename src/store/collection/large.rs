@@ -31,7 +31,7 @@ const NAME_HASH_SEED: u64 = 0x3c6e_f372_fe94_f82b;
 pub(super) const LOOKUP_CPU_COST: u64 = 50;
 
 /// The metered cost, in instructions, of adding or removing an item in one tree.
-const CHANGE_COST: u64 = 120;
+const CHANGE_CPU_COST: u64 = 120;
 
 /// The metered base costs of hashing an item, and of copying the paths to both ends of a removed range.
 const HASH_CPU_COST: u64 = 4;
@@ -54,7 +54,7 @@ pub(crate) struct Large {
     pub(super) kind: Kind,
     pub(super) items: Tree,
     /// The index of a sorted set by score, or of a hash by field deadline. May be empty if a hash has few deadlines.
-    pub(super) index: Tree,
+    pub(super) secondary_index: Tree,
     totals: Totals,
     /// The chunks received so far of an element above 1 MiB that is being transferred.
     pub(super) partial_item: Option<Box<PartialItem>>,
@@ -90,8 +90,9 @@ struct Totals {
 
 impl Large {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (items, index, totals, partial_item, lazy_free, undo_log) = Default::default();
-        Self { kind, items, index, totals, partial_item, lazy_free, undo_log }
+        let (items, secondary_index, totals, partial_item, lazy_free, undo_log) =
+            Default::default();
+        Self { kind, items, secondary_index, totals, partial_item, lazy_free, undo_log }
     }
 
     #[inline]
@@ -169,8 +170,11 @@ impl Large {
     }
 
     fn charge_change_cost(&self, size: usize) {
-        let work =
-            if self.grows_at_ends() { CHANGE_COST / 4 } else { CHANGE_COST * self.tree_count() };
+        let work = if self.grows_at_ends() {
+            CHANGE_CPU_COST / 4
+        } else {
+            CHANGE_CPU_COST * self.tree_count()
+        };
         meter::charge_bytes(work, 2 * size);
     }
 
@@ -184,17 +188,17 @@ impl Large {
     }
 
     pub(crate) fn search_score_index<'a>(&'a self, member: Item<'a>) -> Option<Search<'a>> {
-        Search::begin(&self.index, item_by_score(member).key())
+        Search::begin(&self.secondary_index, item_by_score(member).key())
     }
 
     /// Begins a search for the place that a sorted set's member would have with this score.
     pub(crate) fn search_for_score<'a>(&'a self, score: f64, name: &'a [u8]) -> Option<Search<'a>> {
-        Search::begin(&self.index, (score::sort_key(score), name))
+        Search::begin(&self.secondary_index, (score::sort_key(score), name))
     }
 
     /// Returns the tree that defines the ranks seen by commands: the score index for a sorted set.
     pub(super) fn rank_tree(&self) -> &Tree {
-        if self.kind == Kind::SortedSet { &self.index } else { &self.items }
+        if self.kind == Kind::SortedSet { &self.secondary_index } else { &self.items }
     }
 
     /// Adds or replaces an item.
@@ -211,12 +215,13 @@ impl Large {
     fn put_with_hash(&mut self, new: &NewItem<'_>, hash: u64) {
         let item = new.item;
         self.charge_change_cost(item.size());
-        let (before, Self { kind, items, index, totals, undo_log, .. }) = (self.len(), self);
+        let (before, Self { kind, items, secondary_index, totals, undo_log, .. }) =
+            (self.len(), self);
         items.put_prebuilt(new, &mut |old| {
             if let Some(trail) = &mut undo_log.0 {
                 trail.record_overwrite(old, item);
             }
-            account_removal(*kind, old, totals, index);
+            account_removal(*kind, old, totals, secondary_index);
         });
         if let Some(trail) = undo_log.0.as_mut().filter(|_| items.len() > before) {
             trail.record_insert(item);
@@ -224,15 +229,15 @@ impl Large {
         totals.hash = totals.hash.wrapping_add(hash);
         totals.size += item.size();
         if *kind == Kind::SortedSet {
-            index.put(item_by_score(item), &mut |_| {});
+            secondary_index.put(item_by_score(item), &mut |_| {});
         } else if deadlines::has_deadline(*kind, item.order) {
-            meter::charge(CHANGE_COST);
+            meter::charge(CHANGE_CPU_COST);
             totals.expiring_fields += 1;
-            if index.len() > 0 {
-                deadlines::add_to_index(index, item);
+            if secondary_index.len() > 0 {
+                deadlines::add_to_index(secondary_index, item);
             } else if totals.expiring_fields > LINEAR_SCAN_MAX {
                 let timed = items.items(items.len() - totals.expiring_fields..items.len());
-                timed.for_each(|item| deadlines::add_to_index(index, item));
+                timed.for_each(|item| deadlines::add_to_index(secondary_index, item));
             }
         }
     }
@@ -314,7 +319,7 @@ impl Large {
             if let Some(trail) = &mut self.undo_log.0 {
                 trail.record_removal(item);
             }
-            account_removal(self.kind, item, &mut self.totals, &mut self.index);
+            account_removal(self.kind, item, &mut self.totals, &mut self.secondary_index);
             self.charge_change_cost(item.size());
         }
         self.items.remove_range(ranks);
@@ -322,7 +327,7 @@ impl Large {
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {
         if self.kind == Kind::SortedSet {
-            rank = self.items.rank(tree_key(self.kind, self.index.at(rank).name));
+            rank = self.items.rank(tree_key(self.kind, self.secondary_index.at(rank).name));
         }
         self.remove_item(rank);
     }
@@ -333,12 +338,13 @@ impl Large {
 
     /// Runs `remove`, and updates the totals, the index and the undo log for the item that it reports.
     fn remove_and_account(&mut self, remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>))) {
-        let (before, Self { kind, items, index, totals, undo_log, .. }) = (self.size(), &mut *self);
+        let (before, Self { kind, items, secondary_index, totals, undo_log, .. }) =
+            (self.size(), &mut *self);
         remove(items, &mut |old| {
             if let Some(trail) = &mut undo_log.0 {
                 trail.record_removal(old);
             }
-            account_removal(*kind, old, totals, index);
+            account_removal(*kind, old, totals, secondary_index);
         });
         self.charge_change_cost(before - self.size());
     }
@@ -356,7 +362,8 @@ impl Large {
         if window.is_empty() {
             return self.put(Item { order: first, name: &[], value });
         }
-        let moved: Vec<Vec<u8>> = self.items.items(window.clone()).map(|it| it.concat()).collect();
+        let moved: Vec<Vec<u8>> =
+            self.items.items(window.clone()).map(|it| it.concat_name_value()).collect();
         window.clone().for_each(|_| self.remove_item(window.start));
         let (before, after) = moved.split_at(rank - window.start);
         let [before, after] = [before, after].map(|part| part.iter().map(Vec::as_slice));
@@ -422,7 +429,7 @@ impl Deref for LargeRef<'_> {
 impl Drop for Large {
     fn drop(&mut self) {
         self.lazy_free.discard(&mut self.items);
-        self.lazy_free.discard(&mut self.index);
+        self.lazy_free.discard(&mut self.secondary_index);
     }
 }
 
@@ -432,7 +439,7 @@ fn account_removal(kind: Kind, item: Item<'_>, totals: &mut Totals, index: &mut 
     if kind == Kind::SortedSet {
         index.remove_key(item_by_score(item).key(), &mut |_| {});
     } else if deadlines::has_deadline(kind, item.order) {
-        meter::charge(CHANGE_COST);
+        meter::charge(CHANGE_CPU_COST);
         totals.expiring_fields -= 1;
         if index.len() > 0 {
             deadlines::remove_from_index(index, item);

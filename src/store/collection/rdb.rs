@@ -80,7 +80,7 @@ impl Collection<'_> {
                     let last_id = StreamId::from_bytes(value);
                     own.set_header(Header { last_id, ..Header::default() });
                 }
-                Kind::Hash => _ = own.put_until(name, value, deadline),
+                Kind::Hash => _ = own.put_with_deadline(name, value, deadline),
                 Kind::Stream => {
                     let texts = arguments_of(value).unwrap_or_default();
                     own.add_entry(StreamId::from_bytes(name), &texts, rules);

@@ -136,7 +136,7 @@ fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
                 }
                 8 => _ = hash.remove_expired(rng.usize(..30)),
                 _ => assert_eq!(
-                    hash.put_until(&name, &value, deadline),
+                    hash.put_with_deadline(&name, &value, deadline),
                     model.insert(name, (value, deadline)).is_none()
                 ),
             }

@@ -50,17 +50,17 @@ impl Large {
         if now_ms >= DEADLINE_MAX {
             return self.expiring_len();
         }
-        if self.index.len() == 0 {
+        if self.secondary_index.len() == 0 {
             return self.scan_deadlines().filter(|row| row.0 <= now_ms).count();
         }
-        self.index.rank(((now_ms + 1) << 16, &[]))
+        self.secondary_index.rank(((now_ms + 1) << 16, &[]))
     }
 
     /// Returns the `rank`th earliest field deadline, if there is one.
     pub(crate) fn deadline_at(&self, rank: usize) -> Option<u64> {
-        (rank < self.expiring_len()).then(|| match self.index.len() {
+        (rank < self.expiring_len()).then(|| match self.secondary_index.len() {
             0 => self.nth_deadline_by_scan(rank).0,
-            _ => self.index.at(rank).order >> 16,
+            _ => self.secondary_index.at(rank).order >> 16,
         })
     }
 
@@ -77,10 +77,10 @@ impl Large {
 
     /// Converts a field's rank in deadline order to its rank in `items`.
     pub(super) fn rank_by_deadline(&self, rank: usize) -> usize {
-        if self.index.len() == 0 {
+        if self.secondary_index.len() == 0 {
             return self.nth_deadline_by_scan(rank).1;
         }
-        let row = self.index.at(rank);
+        let row = self.secondary_index.at(rank);
         let (&low, ordinal) = row.name.split_first_chunk().expect("it begins with a hash");
         let ordinal = ordinal.try_into().map_or(0, u32::from_be_bytes);
         let order = TTL_BIT | (row.order & 0xffff) << 32 | u64::from(u32::from_be_bytes(low));
@@ -161,7 +161,7 @@ mod tests {
                 hash.put(Item { order: TTL_BIT | 5, name, value: &append_deadline(b"", deadline) });
             }
             orders.for_each(|order| assert!(hash.remove((order, b"z"))));
-            assert_eq!(hash.index.len() > 0, others > 0);
+            assert_eq!(hash.secondary_index.len() > 0, others > 0);
             let names = |hash: &Large| -> Vec<u8> {
                 let name = |rank| hash.items.at(hash.rank_by_deadline(rank)).name[0];
                 (0..hash.len()).map(name).collect()

@@ -119,7 +119,10 @@ impl<C> UndoLog<C> {
             && size > SMALL_ITEM_BYTES
             && size == new.size();
         if !is_searched
-            || self.saved_items.0.insert((old.order, Item { value: &[], ..old }.concat().into()))
+            || self
+                .saved_items
+                .0
+                .insert((old.order, Item { value: &[], ..old }.concat_name_value().into()))
         {
             return self.record_removal(old);
         }

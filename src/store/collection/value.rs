@@ -163,7 +163,11 @@ impl<'a> Collection<'a> {
     }
 
     /// Returns the elements in `ranks`, in descending order if `reverse` is set.
-    pub fn walk(&self, ranks: Range<usize>, reverse: bool) -> impl Iterator<Item = Element<'_>> {
+    pub fn range_directed(
+        &self,
+        ranks: Range<usize>,
+        reverse: bool,
+    ) -> impl Iterator<Item = Element<'_>> {
         let mut range = self.range(ranks);
         std::iter::from_fn(move || if reverse { range.next_back() } else { range.next() })
     }
@@ -274,7 +278,7 @@ impl Collection<'_> {
     /// Sets a field, clearing its deadline, or adds a member. Returns whether the element is new.
     pub fn put(&mut self, name: &[u8], value: &[u8]) -> bool {
         if self.has_deadlines() {
-            return self.put_until(name, value, 0);
+            return self.put_with_deadline(name, value, 0);
         }
         let (kind, before, new) = (self.kind, self.len(), Element { name, value });
         self.is_changed = true;

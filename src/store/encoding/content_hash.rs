@@ -88,7 +88,7 @@ pub(crate) fn of_value_range(key: u64, value: &[u8], start: usize, end: usize) -
 }
 
 /// Hashes `bytes` at offset `position` (a multiple of 8) of a long string. Zero words add nothing, so gaps can be skipped.
-pub(crate) fn of_sparse(position: usize, bytes: &[u8]) -> u64 {
+pub(crate) fn of_sparse_bytes(position: usize, bytes: &[u8]) -> u64 {
     let hash = |place: u64, word: u64| if word == 0 { 0 } else { fold_mul(place ^ word, WORD_MIX) };
     let (words, tail) = bytes.as_chunks();
     let (mut sum, mut place) =
@@ -153,7 +153,10 @@ mod tests {
         assert_eq!(of_first(13), 17_130_155_142_815_021_202);
         assert_eq!(of_first(19), 3_560_663_780_393_249_036);
         assert_eq!(of_words(1, &[2, 3]), 10_763_595_839_679_664_797);
-        assert_eq!(of_sparse(8, text).wrapping_add(of_length(27)), 10_932_341_179_113_921_210);
+        assert_eq!(
+            of_sparse_bytes(8, text).wrapping_add(of_length(27)),
+            10_932_341_179_113_921_210
+        );
         assert_eq!(of_value(1, text), 10_008_202_055_879_059_329);
     }
 

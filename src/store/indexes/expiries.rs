@@ -15,7 +15,7 @@ use super::offsets::ClockOffsets;
 pub(crate) struct SlotExpiries {
     /// The earliest deadline of the slot's entries and hash fields, on the slot's clock. Zero if there is none.
     earliest: u64,
-    keys: u64,
+    expiring_keys: u64,
 }
 
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Expiries {
     /// Updates the counts when a user key gains or loses an expiry.
     pub(crate) fn update_key_count(&mut self, slot: Slot, expires: bool) {
         if !self.is_disabled {
-            for count in [&mut self.slots.get_mut(slot).keys, &mut self.key_count] {
+            for count in [&mut self.slots.get_mut(slot).expiring_keys, &mut self.key_count] {
                 *count = if expires { *count + 1 } else { *count - 1 };
             }
         }
@@ -70,18 +70,22 @@ impl Expiries {
         let cleared = self.slots.get(slot);
         if cleared.earliest != 0 {
             self.set_first_deadline(slot, 0);
-            self.key_count -= mem::take(&mut self.slots.get_mut(slot).keys);
+            self.key_count -= mem::take(&mut self.slots.get_mut(slot).expiring_keys);
         }
         cleared
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn restore(&mut self, slot: Slot, SlotExpiries { earliest, keys }: SlotExpiries) {
+    pub(crate) fn restore(
+        &mut self,
+        slot: Slot,
+        SlotExpiries { earliest, expiring_keys }: SlotExpiries,
+    ) {
         assert!(!self.has_deadline_in(slot), "slot {slot} is empty");
         if earliest != 0 {
             self.set_first_deadline(slot, earliest);
-            self.slots.get_mut(slot).keys = keys;
-            self.key_count += keys;
+            self.slots.get_mut(slot).expiring_keys = expiring_keys;
+            self.key_count += expiring_keys;
         }
     }
 
@@ -120,7 +124,7 @@ impl Expiries {
     }
 
     pub(crate) fn count_in_slot(&self, slot: Slot) -> u64 {
-        self.slots.get(slot).keys
+        self.slots.get(slot).expiring_keys
     }
 
     fn set_first_deadline(&mut self, slot: Slot, new: u64) {

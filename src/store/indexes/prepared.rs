@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use sunstar_base::Slot;
 
-use crate::table::records::{DECISION, FENCE, PREPARE, decision_name, prepare_name};
+use crate::table::records::{DECISION_PREFIX, FENCE_RECORD, PREPARE, decision_name, prepare_name};
 use crate::table::{Name, Table};
 
 /// A record's type byte, its slot, and either a decision's nonce or the exclusive end of a prepared slot range.
@@ -26,13 +26,13 @@ pub(crate) struct PreparedTxnIndex {
 fn record_key(slot: Slot, name: Name<'_>) -> Option<RecordKey> {
     match *name.key {
         _ if !name.is_record => None,
-        [sign @ (PREPARE | FENCE)] => Some((sign, slot, 0)),
+        [sign @ (PREPARE | FENCE_RECORD)] => Some((sign, slot, 0)),
         [PREPARE, low, high] => {
             let last = Slot::new(u16::from_le_bytes([low, high]))?;
             Some((PREPARE, slot, u64::from(last.number()) + 1))
         }
-        [DECISION, ref nonce @ ..] => {
-            Some((DECISION, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
+        [DECISION_PREFIX, ref nonce @ ..] => {
+            Some((DECISION_PREFIX, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
         }
         _ => None,
     }
@@ -67,7 +67,7 @@ impl PreparedTxnIndex {
     pub(crate) fn clear(&mut self, slot: Slot) {
         self.prepared_count -= self.records.range(record_range(PREPARE, slot)).count();
         self.ranges.remove(&slot);
-        for sign in [PREPARE, DECISION, FENCE] {
+        for sign in [PREPARE, DECISION_PREFIX, FENCE_RECORD] {
             self.records.extract_if(record_range(sign, slot), |_| true).for_each(drop);
         }
     }
@@ -86,10 +86,13 @@ impl PreparedTxnIndex {
 
     #[inline(never)]
     fn covers_slot(&self, slot: Slot) -> bool {
-        self.records.contains(&(PREPARE, slot, 0)) || self.overlapping(slot..=slot).is_some()
+        self.records.contains(&(PREPARE, slot, 0)) || self.overlapping_range(slot..=slot).is_some()
     }
 
-    pub(crate) fn overlapping(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
+    pub(crate) fn overlapping_range(
+        &self,
+        slots: RangeInclusive<Slot>,
+    ) -> Option<RangeInclusive<Slot>> {
         let (&first, &last) = self.ranges.range(..=*slots.end()).next_back()?;
         (last >= *slots.start()).then_some(first..=last)
     }
@@ -105,7 +108,7 @@ impl PreparedTxnIndex {
     pub(crate) fn unfinished_records(
         &self,
     ) -> impl Iterator<Item = (RangeInclusive<Slot>, Vec<u8>)> {
-        let places = self.records.iter().take_while(|(sign, ..)| *sign != FENCE);
+        let places = self.records.iter().take_while(|(sign, ..)| *sign != FENCE_RECORD);
         places.map(|&place @ (sign, slot, nonce)| {
             let last = range_end(place);
             let name =

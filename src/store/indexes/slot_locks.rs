@@ -8,7 +8,7 @@ use std::cell::Cell;
 use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_base::{Slot, SlotSet};
 
-use crate::table::records::SLOT_LOCK;
+use crate::table::records::SLOT_LOCK_PREFIX;
 use crate::table::{Name, Table};
 
 /// An index of pipelines' slot locks. Derived from the tables, so not stored in snapshots.
@@ -35,7 +35,8 @@ pub(crate) struct SlotLock {
 impl SlotLockIndex {
     /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
     pub(crate) fn update(&mut self, home_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
-        let Some(rest) = name.key.strip_prefix(&[SLOT_LOCK]).filter(|_| name.is_record) else {
+        let Some(rest) = name.key.strip_prefix(&[SLOT_LOCK_PREFIX]).filter(|_| name.is_record)
+        else {
             return;
         };
         self.locks.retain(|lock| lock.home_slot != home_slot || lock.name != name.key);

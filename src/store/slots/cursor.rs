@@ -381,7 +381,7 @@ impl KeyCursor<'_> {
             self.record_event(FIELDS_EXPIRED_EVENT);
             self.record_event(DEL_EVENT);
         } else {
-            self.tables.expired += u64::from(!self.name.is_record);
+            self.tables.expired_count += u64::from(!self.name.is_record);
             self.record_event((b'x', "expired"));
         }
         // Do not attribute this removal to the command that happened to find the expired key.
@@ -496,7 +496,10 @@ impl KeyCursor<'_> {
     /// Runs `change` on the entry and updates all totals and indexes. `change` returns the entry's cost, affected hash
     /// part and deadlines, both before and after.
     #[inline]
-    fn apply_change(&mut self, change: impl FnOnce(&mut Entry, u64) -> (Summary, Summary)) {
+    fn apply_change(
+        &mut self,
+        change: impl FnOnce(&mut Entry, u64) -> (EntrySummary, EntrySummary),
+    ) {
         let position = self.position.expect("there is an entry to change");
         let table = self.tables.table_mut(self.slot);
         let (entry, sums) = table.entry_mut(position);
@@ -558,7 +561,7 @@ impl KeyCursor<'_> {
 }
 
 /// An entry's memory cost, its hash (or the changing part of it) and its deadlines.
-type Summary = (Memory, u64, Deadlines);
+type EntrySummary = (Memory, u64, Deadlines);
 
 #[derive(Clone, Copy)]
 struct Memory {
@@ -575,18 +578,18 @@ impl Memory {
 
 /// Summarizes an entry. The branch lets the compiler omit all shared-value handling from the common path.
 #[inline]
-fn summarize_entry(entry: &Entry, hash: u64) -> Summary {
+fn summarize_entry(entry: &Entry, hash: u64) -> EntrySummary {
     if entry.is_large() { summarize_shared(entry, hash) } else { summarize_inline(entry, hash) }
 }
 
 #[inline(never)]
-fn summarize_shared(entry: &Entry, hash: u64) -> Summary {
+fn summarize_shared(entry: &Entry, hash: u64) -> EntrySummary {
     summarize_inline(entry, hash)
 }
 
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "`whole` is to have a copy that knows the kind of entry")]
-fn summarize_inline(entry: &Entry, hash: u64) -> Summary {
+fn summarize_inline(entry: &Entry, hash: u64) -> EntrySummary {
     (Memory::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
 }
 

@@ -113,7 +113,7 @@ impl DiscardedTables {
     }
 
     /// Returns the number of keys that are not freed yet.
-    pub(crate) fn keys(&self) -> usize {
+    pub(crate) fn key_count(&self) -> usize {
         self.tables.iter().map(Table::len).sum()
     }
 }
@@ -135,19 +135,23 @@ mod tests {
     fn large_tables_are_freed_in_steps_once_nobody_else_holds_them() {
         let mut discarded = DiscardedTables::default();
         discarded.push(table_with_keys(EAGER_FREE_KEYS_MAX));
-        assert_eq!(discarded.keys(), 0);
+        assert_eq!(discarded.key_count(), 0);
         let (first, second) = (table_with_keys(3_000), table_with_keys(2_000));
         let held = first.clone();
         discarded.push(first);
         discarded.push(second);
         assert!(discarded.free(1_500));
-        assert_eq!(discarded.keys(), 3_500 + 4, "a block of eight keys is freed as a whole or not");
+        assert_eq!(
+            discarded.key_count(),
+            3_500 + 4,
+            "a block of eight keys is freed as a whole or not"
+        );
         assert!(!discarded.free(1_500), "what is left is held elsewhere");
-        assert_eq!((discarded.keys(), held.len()), (3_000, 3_000));
+        assert_eq!((discarded.key_count(), held.len()), (3_000, 3_000));
         assert_eq!(held.entries().count(), 3_000);
         drop(held);
         assert!(discarded.free(2_000));
         assert!(!discarded.free(2_000));
-        assert_eq!(discarded.keys(), 0);
+        assert_eq!(discarded.key_count(), 0);
     }
 }

@@ -30,7 +30,7 @@ const OVERSAMPLING_FACTOR: usize = 16;
 const TIE_BREAK_BITS: u32 = 16;
 
 /// The lowest eviction rank of a key that is not protected.
-pub const RANK_MIN: u64 = 1 << TIE_BREAK_BITS;
+pub const EVICTION_RANK_MIN: u64 = 1 << TIE_BREAK_BITS;
 
 /// The goal and limits of one eviction round.
 #[derive(Clone, Copy, Debug)]
@@ -146,8 +146,8 @@ impl SlotTables {
         let mut samples: Vec<_> = drawn.by_ref().take(count).collect();
         // If all sampled keys are protected, keep looking for an unprotected one. Otherwise a protected key could be
         // evicted.
-        if samples.iter().all(|it| it.rank < RANK_MIN) {
-            samples.extend(drawn.find(|it| it.rank >= RANK_MIN));
+        if samples.iter().all(|it| it.rank < EVICTION_RANK_MIN) {
+            samples.extend(drawn.find(|it| it.rank >= EVICTION_RANK_MIN));
         }
         sort_coldest_first(&mut samples);
         samples.iter().map(|it| (it.rank, bytes_of(it.entry).actual)).collect()
@@ -179,7 +179,7 @@ impl SlotTables {
                 continue;
             };
             // Protected keys do not count towards the goal, so that they cannot end the search early.
-            if sample.rank >= RANK_MIN || rank_min < RANK_MIN {
+            if sample.rank >= EVICTION_RANK_MIN || rank_min < EVICTION_RANK_MIN {
                 met_bytes += bytes_of(sample.entry).actual;
             }
             met += 1;
@@ -242,7 +242,7 @@ impl SlotTables {
             spared if spared.has_upload(slot, now_ms) => 1,
             _ => level.max(2),
         };
-        let rank = level << TIE_BREAK_BITS | (chance % RANK_MIN);
+        let rank = level << TIE_BREAK_BITS | (chance % EVICTION_RANK_MIN);
         Some(SampledKey { rank, coldness, location: (slot, position), entry })
     }
 

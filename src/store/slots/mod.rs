@@ -27,7 +27,7 @@ mod uses;
 
 pub use self::cursor::KeyCursor;
 pub use self::data::{DataSize, Evictable};
-pub use self::evicting::{EvictionGoal, RANK_MIN, Victim};
+pub use self::evicting::{EVICTION_RANK_MIN, EvictionGoal, Victim};
 pub use self::marks::WatchMark;
 pub use self::moment::LogContext;
 pub(crate) use self::overwritten::unshared_bytes;

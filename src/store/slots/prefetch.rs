@@ -91,14 +91,17 @@ fn prefetch_elements<'c>(
     intent: Access,
     call_at: &dyn Fn(usize) -> &'c [u8],
 ) {
-    let guesses: [_; BATCH] = array::from_fn(|at| Guess::from_call(entries[at]?, call_at(at)));
+    let guesses: [_; BATCH] =
+        array::from_fn(|at| GuessedElement::from_call(entries[at]?, call_at(at)));
     let mut by_name = guesses.map(|it| it?.collection.search_for(it?.name));
     prefetch_tree_paths(&mut by_name);
     if intent == Access::Write && guesses.iter().flatten().any(|it| it.score.is_some()) {
         // A new score moves the member from one leaf of the index to another.
         let mut by_score = [None; 2 * BATCH];
         for (both, (guess, found)) in by_score.chunks_mut(2).zip(guesses.iter().zip(by_name)) {
-            let Some(Guess { collection, name, score: Some(score) }) = *guess else { continue };
+            let Some(GuessedElement { collection, name, score: Some(score) }) = *guess else {
+                continue;
+            };
             both[0] =
                 found.and_then(Search::item).and_then(|item| collection.search_score_index(item));
             both[1] = collection.search_for_score(score, name);
@@ -117,14 +120,14 @@ fn prefetch_tree_paths(searches: &mut [Option<Search<'_>>]) {
 }
 
 #[derive(Clone, Copy)]
-struct Guess<'a> {
+struct GuessedElement<'a> {
     collection: &'a Large,
     name: &'a [u8],
     /// For a sorted set, the numeric argument before the member, which is probably its new score.
     score: Option<f64>,
 }
 
-impl<'a> Guess<'a> {
+impl<'a> GuessedElement<'a> {
     fn from_call(entry: &'a Entry, call: &'a [u8]) -> Option<Self> {
         let collection =
             entry.as_large().filter(|collection| collection.len() > CACHED_ELEMENTS_MAX)?;

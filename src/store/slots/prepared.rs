@@ -37,7 +37,7 @@ impl SlotTables {
 
     /// Returns a locked slot range that overlaps `slots`.
     pub fn locked_range(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
-        self.prepared_txns.overlapping(slots)
+        self.prepared_txns.overlapping_range(slots)
     }
 
     /// Returns whether a transaction or pipeline has locked any of `slots` individually, not as part of a range.

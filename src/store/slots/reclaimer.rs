@@ -31,9 +31,9 @@ impl Reclaimer {
     pub fn free(&mut self, keys_max: usize) -> bool {
         let mut left = keys_max;
         while left > 0 {
-            let before = self.tables.keys();
+            let before = self.tables.key_count();
             let more = self.tables.free(left);
-            left = left.saturating_sub(before - self.tables.keys());
+            left = left.saturating_sub(before - self.tables.key_count());
             if more {
                 break;
             }
@@ -51,7 +51,7 @@ impl Reclaimer {
     /// Returns the number of keys that are not freed yet.
     pub fn key_count(&self) -> usize {
         let pages = self.pages.iter().map(|page| page.key_count()).sum::<usize>();
-        pages + self.tables.keys()
+        pages + self.tables.key_count()
     }
 
     /// Returns whether all queued pages and tables have been freed.

@@ -79,7 +79,7 @@ pub struct SlotTables {
     /// The queue of pub/sub events. Not replicated.
     pub(super) event_recorder: EventRecorder,
     /// The number of keys expired since the last `take_expired_count`. Not replicated.
-    pub(super) expired: u64,
+    pub(super) expired_count: u64,
     /// The number of keys evicted since the last `take_evicted_count`. Not replicated.
     pub(super) evicted_count: u64,
     /// The LRU or LFU access statistics, present while eviction is enabled. Not replicated.
@@ -117,7 +117,7 @@ impl SlotTables {
             journal: Journal::default(),
             key_changes: None,
             event_recorder: EventRecorder::default(),
-            expired: 0,
+            expired_count: 0,
             evicted_count: 0,
             usage_tracker: None,
         }
@@ -260,7 +260,7 @@ impl SlotTables {
     /// Returns the number of keys removed by expiry since the last call.
     #[inline]
     pub fn take_expired_count(&mut self) -> u64 {
-        std::mem::take(&mut self.expired)
+        std::mem::take(&mut self.expired_count)
     }
 
     /// Returns whether this group currently executes commands for `slot`.
@@ -546,7 +546,7 @@ impl SlotTables {
 
     /// Returns the number of discarded keys and subtrees that are not freed yet.
     pub fn unreclaimed_keys(&self) -> usize {
-        self.discarded_tables.keys() + self.discarded_tables.subtree_count()
+        self.discarded_tables.key_count() + self.discarded_tables.subtree_count()
     }
 
     /// All entries, slot by slot, in their tables' order.

@@ -31,9 +31,9 @@ impl SlotTables {
 
     #[inline]
     fn baseline(&self) -> SavedTotals {
-        let Self { entry_count, hash, record_count, marker_count, expired, .. } = *self;
+        let Self { entry_count, hash, record_count, marker_count, expired_count, .. } = *self;
         SavedTotals {
-            totals: [entry_count, hash, record_count, marker_count, expired],
+            totals: [entry_count, hash, record_count, marker_count, expired_count],
             memory_bytes: self.memory_bytes,
             change_count: self.key_changes.as_ref().map_or(0, |changes| changes.position()),
             event_savepoint: self.event_recorder.savepoint(),
@@ -99,7 +99,7 @@ impl SlotTables {
             meter::tick(80);
             self.undo_record(record);
         }
-        [self.entry_count, self.hash, self.record_count, self.marker_count, self.expired] =
+        [self.entry_count, self.hash, self.record_count, self.marker_count, self.expired_count] =
             start.totals;
         self.memory_bytes = start.memory_bytes;
         if let Some(changes) = &mut self.key_changes {

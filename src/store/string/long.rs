@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use sunstar_meter as meter;
 
-use crate::encoding::content_hash::{of_length, of_sparse};
+use crate::encoding::content_hash::{of_length, of_sparse_bytes};
 use crate::tree::LazyFree;
 
 /// The block size. It is part of the snapshot and transfer format.
@@ -81,7 +81,7 @@ impl LongString {
     }
 
     pub(crate) fn recomputed_hash(&self) -> u64 {
-        let hash = |number| Some(of_sparse(number * BLOCK_BYTES, &self.block(number)?.0));
+        let hash = |number| Some(of_sparse_bytes(number * BLOCK_BYTES, &self.block(number)?.0));
         (0..self.block_count()).filter_map(hash).fold(of_length(self.len), u64::wrapping_add)
     }
 
@@ -158,7 +158,8 @@ impl LongString {
         let block = place.get_or_insert_with(|| Rc::new(Block(vec![0; BLOCK_BYTES].into())));
         let Block(block) = Rc::make_mut(block);
         let words = at / 8 * 8..(at + bytes.len()).next_multiple_of(8);
-        let hash = |all: &[u8]| of_sparse(number * BLOCK_BYTES + words.start, &all[words.clone()]);
+        let hash =
+            |all: &[u8]| of_sparse_bytes(number * BLOCK_BYTES + words.start, &all[words.clone()]);
         let before = if is_new { 0 } else { hash(block) };
         block[at..][..bytes.len()].copy_from_slice(bytes);
         self.block_hash_sum = self.block_hash_sum.wrapping_sub(before).wrapping_add(hash(block));

@@ -7,7 +7,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use super::long::{BLOCK_BYTES, LongString, ZEROS};
 use crate::encoding::Reader;
-use crate::encoding::content_hash::{of_length, of_sparse};
+use crate::encoding::content_hash::{of_length, of_sparse_bytes};
 
 /// A validated part of an encoded long string.
 #[derive(Clone, Copy)]
@@ -39,7 +39,8 @@ impl<'a> StringPart<'a> {
 
     /// Returns this part's contribution to the string's hash, assuming that it replaces no block.
     pub(crate) fn hash(self) -> u64 {
-        let hashes = self.blocks().map(|(number, bytes)| of_sparse(number * BLOCK_BYTES, bytes));
+        let hashes =
+            self.blocks().map(|(number, bytes)| of_sparse_bytes(number * BLOCK_BYTES, bytes));
         hashes.fold(of_length(self.added_len), u64::wrapping_add)
     }
 

@@ -26,7 +26,7 @@ impl Location {
     }
 
     /// Guesses a call's key as the first argument that hashes to `slot`. Only suitable for prefetching.
-    pub fn guess(slot: Slot, call: &[u8]) -> Self {
+    pub fn guess_from_call(slot: Slot, call: &[u8]) -> Self {
         let mut arguments = leading_arguments(call).skip(1);
         let key = arguments.find(|it| it.len() <= KEY_BYTES_MAX && Slot::of_key(it) == slot);
         Self { slot, hash: key.map_or(0, |key| Name::of_key(key).hash()) }

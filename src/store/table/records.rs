@@ -21,13 +21,13 @@ pub const WAIT_QUEUE_PREFIX: u8 = b'>';
 pub const PREPARE: u8 = b'#';
 
 /// The name prefix of a transaction's commit decision. The transaction's nonce follows.
-pub const DECISION: u8 = b'^';
+pub const DECISION_PREFIX: u8 = b'^';
 
 /// The name of a slot's fence: the counter that keeps aborted transactions from committing later.
-pub const FENCE: u8 = b'|';
+pub const FENCE_RECORD: u8 = b'|';
 
 /// The name prefix of a slot lock. The lock's nonce and keys follow.
-pub(crate) const SLOT_LOCK: u8 = b'~';
+pub(crate) const SLOT_LOCK_PREFIX: u8 = b'~';
 
 /// The name prefix of a key lock. The lock's kind, owner, rank and keys follow.
 pub const KEY_LOCK: u8 = b'@';
@@ -45,9 +45,9 @@ pub(crate) fn is_transient(name: &[u8]) -> bool {
                 | WAITER_PREFIX
                 | WAIT_QUEUE_PREFIX
                 | PREPARE
-                | DECISION
-                | FENCE
-                | SLOT_LOCK
+                | DECISION_PREFIX
+                | FENCE_RECORD
+                | SLOT_LOCK_PREFIX
                 | KEY_LOCK,
             ..
         ]
@@ -56,7 +56,7 @@ pub(crate) fn is_transient(name: &[u8]) -> bool {
 
 /// Returns the record name of the commit decision of the transaction with this nonce.
 pub fn decision_name(nonce: u64) -> [u8; 9] {
-    let mut name = [DECISION; 9];
+    let mut name = [DECISION_PREFIX; 9];
     name[1..].copy_from_slice(&nonce.to_le_bytes());
     name
 }
@@ -73,5 +73,5 @@ pub fn prepare_name(last: Option<Slot>) -> Vec<u8> {
 
 /// The name of a slot lock on these keys and slots, which are sorted.
 pub fn slot_lock_name(nonce: u64, keys: &[LockedKey]) -> Vec<u8> {
-    [&[SLOT_LOCK][..], &nonce.to_le_bytes(), &bytes_of(keys)].concat()
+    [&[SLOT_LOCK_PREFIX][..], &nonce.to_le_bytes(), &bytes_of(keys)].concat()
 }

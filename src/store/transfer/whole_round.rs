@@ -99,7 +99,7 @@ impl<'a> StreamedSlot<'a> {
                 };
                 writer.select_database(database);
                 match format {
-                    Format::String => writer.string(name.key, value, date)?,
+                    Format::String => writer.write_string(name.key, value, date)?,
                     Format::Packed(_) => {
                         let entry = Entry::from_part(format, value);
                         let small = entry.collection().expect("it is packed").to_rdb();

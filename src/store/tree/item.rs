@@ -32,7 +32,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    pub(crate) fn concat(&self) -> Vec<u8> {
+    pub(crate) fn concat_name_value(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.size());
         sunstar_meter::append_with_yields(&mut bytes, self.name);
         sunstar_meter::append_with_yields(&mut bytes, self.value);

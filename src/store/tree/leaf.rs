@@ -31,7 +31,7 @@ impl Item<'_> {
 impl Leaf {
     pub(super) fn from_item(item: Item<'_>) -> Self {
         if item.is_oversized() {
-            Self::from_bytes(item.order, item.name.len(), item.concat())
+            Self::from_bytes(item.order, item.name.len(), item.concat_name_value())
         } else {
             Self::Block(Block::from_items(iter::once(item)))
         }

@@ -26,7 +26,7 @@ impl<const N: usize, P: From<Vec<u8>>> ShortBytes<N, P> {
                 item.write(&mut bytes[..item.size()]);
                 Self::Inline { len, bytes }
             }
-            _ => Self::Allocated(item.concat().into()),
+            _ => Self::Allocated(item.concat_name_value().into()),
         }
     }
 }

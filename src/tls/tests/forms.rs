@@ -83,7 +83,7 @@ fn every_certificate_form_works_with_tls_12_and_p521() {
         provider.kx_groups.rotate_right(usize::from(name.starts_with("p521")));
         let (file, ca) = form(name);
         let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
-        let own = SingleCertAndKey::from(pem::identity(&file, &file).unwrap());
+        let own = SingleCertAndKey::from(pem::load_certified_key(&file, &file).unwrap());
         let config = ClientConfig::builder_with_provider(provider.into())
             .with_protocol_versions(&[&version::TLS12])
             .unwrap()
@@ -143,7 +143,7 @@ fn constrained_ca_cannot_present_its_own_certificate() {
 fn accepted_roles(ca: &Path, name: &str) -> [bool; 2] {
     let (file, trust) =
         (form(name).0, Verifier::new(pem::load_ca_file(ca).unwrap(), Mode::Standard));
-    let (chain, now) = (&pem::identity(&file, &file).unwrap().cert, UnixTime::now());
+    let (chain, now) = (&pem::load_certified_key(&file, &file).unwrap().cert, UnixTime::now());
     let server =
         trust.verify_server_cert(&chain[0], &chain[1..], &server_name(LOCAL).unwrap(), &[], now);
     [server.is_ok(), trust.verify_client_cert(&chain[0], &chain[1..], now).is_ok()]
@@ -176,7 +176,7 @@ fn no_byte_of_a_rewritten_certificate_can_be_changed() {
         let verify = |der: Vec<u8>| {
             trust.verify_server_cert(&der.into(), &[], &host, &[], UnixTime::now()).is_ok()
         };
-        let sound = pem::identity(&file, &file).unwrap().cert[0].to_vec();
+        let sound = pem::load_certified_key(&file, &file).unwrap().cert[0].to_vec();
         assert!(verify(sound.clone()));
         for position in 0..sound.len() {
             let mut changed = sound.clone();
@@ -191,7 +191,7 @@ fn p521_and_sha512_verifiers_reject_a_bad_signature() {
     for name in ["p521", "p521-sha384", "p521-sha512", "p256-sha512", "public-p384-sha512"] {
         let (file, ca) = form(name);
         let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
-        let chain = &pem::identity(&file, &file).unwrap().cert;
+        let chain = &pem::load_certified_key(&file, &file).unwrap().cert;
         let (mut changed, host) = (chain[0].to_vec(), server_name(LOCAL).unwrap());
         *changed.last_mut().unwrap() ^= 1;
         let verified =

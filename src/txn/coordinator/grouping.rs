@@ -11,7 +11,7 @@ use sunstar_base::call::push_argument;
 use super::host::{Buffer, Host, Method};
 use super::{Coordinator, GroupPrepare, Phase};
 use crate::keepers::Keepers;
-use crate::rehearsal::Plan;
+use crate::rehearsal::CommitPlan;
 use crate::step::Step;
 
 /// The largest commit plan of a trial run, in bytes, that is prepared per group.
@@ -24,7 +24,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if delegates_scripts {
             self.strategy = Method::Drafted;
         }
-        self.per_group =
+        self.group_prepare =
             Some(GroupPrepare { slots: Vec::new(), representatives: None, delegates_scripts });
         if !host.prepares_groups() || self.params.is_woken || self.strategy == Method::Tried {
             self.stop_per_group();
@@ -34,7 +34,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Records the slots that the call uses. The transaction must hold no locks.
     pub(super) fn set_slots(&mut self, slots: &[Slot]) {
-        match &mut self.per_group {
+        match &mut self.group_prepare {
             Some(grouping) if slots.len() <= Keepers::SLOTS_MAX => grouping.slots = slots.to_vec(),
             _ => self.stop_per_group(),
         }
@@ -42,7 +42,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Switches to per-slot prepares. The caller must ensure that no per-group lock remains.
     pub(super) fn stop_per_group(&mut self) {
-        if self.per_group.take().is_some_and(|it| it.delegates_scripts) {
+        if self.group_prepare.take().is_some_and(|it| it.delegates_scripts) {
             self.strategy = Method::Rehearsed;
         }
     }
@@ -55,7 +55,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Switches to per-slot prepares. Returns false if that required ending the attempt.
     pub(super) fn continue_per_slot(&mut self) -> bool {
-        let has_grouped_locks = self.per_group.is_some() && !self.participants.is_empty();
+        let has_grouped_locks = self.group_prepare.is_some() && !self.participants.is_empty();
         if has_grouped_locks {
             self.fall_back_to_slots();
         }
@@ -67,7 +67,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub(super) fn choose_representatives(&mut self, host: &impl Host<B>) {
         let primary = self.transaction.home;
         if let Some(GroupPrepare { slots, representatives: keepers @ None, .. }) =
-            &mut self.per_group
+            &mut self.group_prepare
         {
             let keepers = keepers.insert(Keepers::new(primary, host.group_of(primary)));
             // For a trial run, add no slots yet: it may not use all declared keys, and a group's representative should
@@ -79,17 +79,17 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     pub(super) fn representatives(&self) -> Option<&Keepers> {
-        self.per_group.as_ref()?.representatives.as_ref()
+        self.group_prepare.as_ref()?.representatives.as_ref()
     }
 
     /// Returns whether whole scripts are sent as requests, so that each prepare must carry their sources.
     pub(super) fn delegates_scripts(&self) -> bool {
-        self.per_group.as_ref().is_some_and(|it| it.delegates_scripts)
+        self.group_prepare.as_ref().is_some_and(|it| it.delegates_scripts)
     }
 
     /// Encodes the start of a locking step, in its per-group or per-slot form.
     pub(super) fn step_prefix(&self, step: Step) -> Vec<u8> {
-        if self.per_group.is_some() {
+        if self.group_prepare.is_some() {
             step.grouped(&self.transaction, &self.params)
         } else {
             step.on_terms(&self.transaction, &self.params)
@@ -97,13 +97,18 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Merges a trial run's per-slot plan into one part per group. Returns false if the attempt was ended instead.
-    pub(super) fn merge_plan_by_group(&mut self, plan: &mut Plan, host: &impl Host<B>) -> bool {
+    pub(super) fn merge_plan_by_group(
+        &mut self,
+        plan: &mut CommitPlan,
+        host: &impl Host<B>,
+    ) -> bool {
         let bytes: usize = plan.parts.iter().map(|(_, body)| body.len()).sum();
         if plan.parts.len() > Keepers::SLOTS_MAX || bytes > PLAN_BYTES_MAX {
             return self.continue_per_slot();
         }
         self.choose_representatives(host);
-        let Some(GroupPrepare { representatives: Some(keepers), .. }) = &mut self.per_group else {
+        let Some(GroupPrepare { representatives: Some(keepers), .. }) = &mut self.group_prepare
+        else {
             return true;
         };
         let mut joined = BTreeMap::<_, Vec<u8>>::new();

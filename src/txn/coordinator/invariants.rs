@@ -41,7 +41,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let Self { transaction, in_flight, .. } = self;
         assert!(*in_flight == 1, "{transaction:?} commits beside other steps: {in_flight}");
         assert!(self.requests.is_empty(), "{transaction:?} commits without all receipts");
-        let unlocked = self.votes.keys().find(|slot| !self.locked_slots.contains(slot));
+        let unlocked = self.prepare_results.keys().find(|slot| !self.locked_slots.contains(slot));
         assert!(
             unlocked.is_none(),
             "{transaction:?} commits on a receipt without a lock: {unlocked:?}"

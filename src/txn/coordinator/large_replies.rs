@@ -23,7 +23,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Ends the attempt if its prepare results are too large to send to the primary slot. Returns whether it did.
     pub(super) fn divert_large_replies(&mut self, host: &impl Host<B>) -> bool {
-        let bytes: usize = self.votes.values().map(|receipt| receipt.len()).sum();
+        let bytes: usize = self.prepare_results.values().map(|receipt| receipt.len()).sum();
         let beyond = bytes.saturating_sub(RESULT_TO_CALL_SIZE_RATIO * self.call.size());
         host.receipts_max().is_some_and(|max| beyond > max) && self.switch_to_trial_run(host)
     }

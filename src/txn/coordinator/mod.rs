@@ -41,7 +41,7 @@ use crate::dating::{StepParams, Times, Validity};
 use crate::keepers::Keepers;
 use crate::locks::lock_queue_ticket;
 use crate::planted::{PlantedBug, is_planted};
-use crate::rehearsal::{KEYS_CHANGED, Plan, SlotPayloads};
+use crate::rehearsal::{CommitPlan, KEYS_CHANGED, SlotPayloads};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
 use crate::transaction::{NO_FENCE, Transaction, Unfinished};
@@ -91,7 +91,7 @@ pub struct Coordinator<B: Buffer, E> {
     trial_run: TrialRunState,
     reply_mode: ReplyMode,
     /// The state for preparing once per group, or `None` if the transaction prepares slot by slot.
-    per_group: Option<GroupPrepare>,
+    group_prepare: Option<GroupPrepare>,
     transaction: Transaction,
     /// The lock queue ticket and timestamp. The groups' clocks read that timestamp at the local time `timestamp_taken_at`.
     params: StepParams,
@@ -108,7 +108,7 @@ pub struct Coordinator<B: Buffer, E> {
     participants: BTreeSet<Slot>,
     /// The participants that have confirmed their locks.
     locked_slots: BTreeSet<Slot>,
-    votes: BTreeMap<Slot, B::Piece>,
+    prepare_results: BTreeMap<Slot, B::Piece>,
     round_step: Step,
     /// The unanswered requests, the slots whose requests are not sent yet, and the total size of the sent ones.
     requests: BTreeMap<Slot, B::Piece>,
@@ -148,7 +148,7 @@ struct TrialRunState {
     /// The read results to pass to the trial run when it resumes.
     read_results: SlotPayloads,
     /// The finished trial run's reads and writes, kept until the commit. Only the primary slot's part remains here.
-    plan: Option<Plan>,
+    plan: Option<CommitPlan>,
     /// When the leases of all the trial run's locks were last renewed.
     renewed_at: Time,
     /// Whether this round's reads may be stale, so that a deposed leader may answer them.
@@ -225,7 +225,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn new_idle(transaction: Transaction, now: Time) -> Self {
-        let (scripts, call, participants, locked_slots, votes, requests, unsent_slots) =
+        let (scripts, call, participants, locked_slots, prepare_results, requests, unsent_slots) =
             Default::default();
         Self {
             scripts,
@@ -235,7 +235,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             strategy: Method::Tried,
             trial_run: TrialRunState::default(),
             reply_mode: ReplyMode::Ordinary,
-            per_group: None,
+            group_prepare: None,
             round_step: Step::Hold,
             transaction,
             params: StepParams::default(),
@@ -248,7 +248,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             round_count: 0,
             participants,
             locked_slots,
-            votes,
+            prepare_results,
             requests,
             unsent_slots,
             bytes_in_flight: 0,
@@ -362,7 +362,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         self.choose_representatives(host);
         let Some(mut needs) = draft else { return self.send_try_to_primary(pause, host) };
-        if self.attempts == 0 && !self.is_pinned && self.per_group.is_none() && !needs.is_empty() {
+        if self.attempts == 0
+            && !self.is_pinned
+            && self.group_prepare.is_none()
+            && !needs.is_empty()
+        {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
@@ -409,7 +413,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let step = if self.round_count > 0 { Step::TryHolding } else { Step::Try };
         self.renew_lease(host.now());
         let mut call = B::from([&self.scripts[..], &self.step_prefix(step)].concat());
-        let others = self.votes.iter().filter(|(slot, _)| **slot != self.transaction.home);
+        let others =
+            self.prepare_results.iter().filter(|(slot, _)| **slot != self.transaction.home);
         let receipts = others.map(|(_, receipt)| receipt);
         add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
         for receipt in receipts {
@@ -448,7 +453,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn adopt_timestamp(&mut self, Times { now, ran_at, validity }: Times, host: &mut impl Host<B>) {
         host.note(Event::Dated(now, self.sent_at));
         if !self.params.holds_at(ran_at) {
-            self.votes.clear();
+            self.prepare_results.clear();
             self.params.validity = Validity::default();
         }
         self.params.validity.locked_at = validity.locked_at;
@@ -499,7 +504,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 (self.trial_run.plan, self.phase) = (None, Phase::Preparing);
             }
             Some(Answer::NeedsRuns) if self.slot_ranges.is_none() => self.restart_with_ranges(host),
-            Some(Answer::Foreign) if self.per_group.is_some() => self.on_reject(&bytes, host),
+            Some(Answer::Foreign) if self.group_prepare.is_some() => self.on_reject(&bytes, host),
             Some(Answer::Busy(_)) => self.on_lock_conflict(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
@@ -555,7 +560,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Handles the rejection of a locking step. A rejected per-group step may still succeed slot by slot.
     fn on_rejection(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
-        if self.per_group.is_some() && (matches!(error, Failure::TooOld) || self.can_retry(host)) {
+        if self.group_prepare.is_some()
+            && (matches!(error, Failure::TooOld) || self.can_retry(host))
+        {
             self.fall_back_to_slots();
         } else {
             self.fail_attempt(error, slot, host);
@@ -588,8 +595,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let nonce = host.nonce();
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
-        (self.round_count, self.trial_run, self.votes, self.requests) = Default::default();
-        self.per_group.iter_mut().for_each(|it| it.representatives = None);
+        (self.round_count, self.trial_run, self.prepare_results, self.requests) =
+            Default::default();
+        self.group_prepare.iter_mut().for_each(|it| it.representatives = None);
         self.propose_timestamp(host);
         if let Some(ranges) = &mut self.slot_ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
@@ -619,8 +627,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Ends the transaction: commits `slots` and aborts all other participants.
     fn finish(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::ApplyingDecision(!slots.is_empty());
-        (self.call, self.trial_run, self.votes, self.requests) = Default::default();
-        let keepers = self.per_group.take().and_then(|it| it.representatives);
+        (self.call, self.trial_run, self.prepare_results, self.requests) = Default::default();
+        let keepers = self.group_prepare.take().and_then(|it| it.representatives);
         let keeper_of = |slot| keepers.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
         for &slot in slots.iter().filter(|&&slot| keeper_of(slot) == slot) {
             self.participants.remove(&slot);

@@ -47,7 +47,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if !self.can_abort() {
             return is_planted(PlantedBug::AbandonedAfterCommit);
         }
-        self.probe(Vec::new(), BTreeSet::new(), host);
+        self.probe_groups(Vec::new(), BTreeSet::new(), host);
         self.give_up();
         let calls = self.conflicts.leave_queues(self.params.ticket);
         self.send_all(calls, host);
@@ -85,7 +85,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return false;
         }
         let groups = suspects.keys().copied().collect();
-        self.probe(suspects.into_values().collect(), groups, host);
+        self.probe_groups(suspects.into_values().collect(), groups, host);
         true
     }
 
@@ -94,12 +94,17 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if !self.probe_if_group_down(host) {
             let starts = host.range_starts().into_iter();
             let groups: BTreeMap<_, _> = starts.map(|slot| (host.group_of(slot), slot)).collect();
-            self.probe(groups.into_values().collect(), BTreeSet::new(), host);
+            self.probe_groups(groups.into_values().collect(), BTreeSet::new(), host);
         }
     }
 
     /// Ends this attempt, and probes the groups that own `slots`.
-    fn probe(&mut self, slots: Vec<Slot>, suspect_groups: BTreeSet<u32>, host: &mut impl Host<B>) {
+    fn probe_groups(
+        &mut self,
+        slots: Vec<Slot>,
+        suspect_groups: BTreeSet<u32>,
+        host: &mut impl Host<B>,
+    ) {
         let (started_at, is_stalled) = (host.now(), !suspect_groups.is_empty());
         let error = match std::mem::replace(&mut self.phase, Phase::Paused) {
             Phase::Failing(error, _) | Phase::Probing(OutageProbe { error, .. }) => error,

@@ -94,7 +94,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             // memory.
             Err(Failure::Refused(_))
                 if self.strategy == Method::Drafted
-                    && self.per_group.is_none()
+                    && self.group_prepare.is_none()
                     && self.can_retry(host) =>
             {
                 self.stop_local_planning();
@@ -115,7 +115,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Some(Answer::Receipt(receipt)) => {
                 self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
                 match (self.round_step, &mut self.trial_run.plan) {
-                    (Step::Hold, _) => _ = self.votes.insert(slot, B::share(&bytes, receipt)),
+                    (Step::Hold, _) => {
+                        _ = self.prepare_results.insert(slot, B::share(&bytes, receipt));
+                    }
                     _ if receipt.is_empty() => {}
                     (_, Some(plan)) => {
                         plan.is_stale = true;
@@ -136,7 +138,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.slot_ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
                 self.send_requests(Micros(0), host);
             }
-            Some(Answer::Foreign) if self.per_group.is_some() => self.on_reject(&bytes, host),
+            Some(Answer::Foreign) if self.group_prepare.is_some() => self.on_reject(&bytes, host),
             Some(Answer::Draining) => {
                 self.locked_slots.insert(slot);
                 self.on_lock_conflict(slot, &bytes, host);

@@ -8,7 +8,7 @@ use super::{Coordinator, Phase, ReplyMode};
 use crate::dating::Validity;
 use crate::encoding::bytes_of;
 use crate::planted::{PlantedBug, is_planted};
-use crate::rehearsal::{Cue, Plan};
+use crate::rehearsal::{CommitPlan, Cue};
 use crate::step::Step;
 use crate::transaction::NO_FENCE;
 
@@ -20,7 +20,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub(super) fn advance_trial_run(&mut self, pause: Micros, host: &mut impl Host<B>) {
         match self.trial_run.plan.take() {
             Some(plan) if plan.is_stale && !plan.parts.is_empty() => {
-                self.trial_run.plan = Some(Plan { parts: Vec::new(), ..plan });
+                self.trial_run.plan = Some(CommitPlan { parts: Vec::new(), ..plan });
                 return self.begin_step(Step::Prepare, plan.parts, pause, host);
             }
             Some(plan) if !plan.is_stale => return self.commit(plan, pause, host),
@@ -110,7 +110,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.trial_run.renewed_at = host.now();
     }
 
-    fn prepare(&mut self, mut plan: Plan, pause: Micros, host: &mut impl Host<B>) {
+    fn prepare(&mut self, mut plan: CommitPlan, pause: Micros, host: &mut impl Host<B>) {
         let slots: Vec<_> = plan.parts.iter().map(|&(slot, _)| slot).collect();
         self.choose_primary(&slots, host);
         if !self.merge_plan_by_group(&mut plan, host) {
@@ -128,7 +128,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    fn commit(&mut self, plan: Plan, pause: Micros, host: &mut impl Host<B>) {
+    fn commit(&mut self, plan: CommitPlan, pause: Micros, host: &mut impl Host<B>) {
         self.round_step = Step::Commit;
         if self.probe_if_group_down(host) {
             return;

@@ -9,7 +9,7 @@ use crate::step::Step;
 
 impl<B: Buffer, E> Coordinator<B, E> {
     pub(super) fn on_lock_conflict(&mut self, slot: Slot, answer: &[u8], host: &mut impl Host<B>) {
-        let wanted = Answer::wanted_slot(answer).filter(|_| self.per_group.is_some());
+        let wanted = Answer::wanted_slot(answer).filter(|_| self.group_prepare.is_some());
         let contested = wanted.unwrap_or(slot);
         host.note(Event::Met(contested));
         self.conflicts.record(slot, contested, answer, host.now());

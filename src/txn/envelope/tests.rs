@@ -19,8 +19,8 @@ const STEP_PARAMS: StepParams = StepParams {
     is_provisional: false,
     validity: Validity { locked_at: 9, expiry: 10, is_dated: true },
 };
-const HEADER: Header =
-    Header { transaction: TRANSACTION, terms: Some(STEP_PARAMS), is_grouped: false };
+const HEADER: StepHeader =
+    StepHeader { transaction: TRANSACTION, terms: Some(STEP_PARAMS), is_grouped: false };
 const GET: CallArgs<'_> = &[b"GET", b"k"];
 const ENCODED_SEVEN: &[u8] = &7_u64.to_le_bytes();
 const ENCODED_EIGHT: &[u8] = &8_u64.to_le_bytes();
@@ -31,7 +31,7 @@ fn assert_decodes(head: Vec<u8>, rest: CallArgs<'_>, expected: Envelope<'_>) {
     assert_eq!(Envelope::read(&arguments_of(&call).unwrap()), Some(expected));
 }
 
-fn prefix(step: Step) -> Vec<u8> {
+fn step_prefix(step: Step) -> Vec<u8> {
     step.on_terms(&TRANSACTION, &STEP_PARAMS)
 }
 
@@ -47,11 +47,11 @@ fn every_step_round_trips() {
     let commit =
         |extent| Commit { header: HEADER, written: b"w", commit_calls: b"c", body: b"b", extent };
     let range = SlotExtent::Range(SLOT);
-    let without_terms = Header { terms: None, ..HEADER };
+    let without_terms = StepHeader { terms: None, ..HEADER };
     let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
         (Step::Local.head(), GET, StepCall::RunIfLocal(GET)),
         (Step::Peek.head(), GET, StepCall::Read(GET)),
-        (Step::Stamp.head(), GET, StepCall::Version(GET)),
+        (Step::Stamp.head(), GET, StepCall::ReadVersion(GET)),
         (Step::Age.head(), GET, StepCall::ReadAge(GET)),
         (
             Step::Past.head(),
@@ -62,13 +62,17 @@ fn every_step_round_trips() {
         (Step::Release.of_claim(7), &[], StepCall::UnlockPipeline(7)),
         (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
         (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
-        (prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
-        (prefix(Step::Hold), &[b"r"], Stage(HEADER, b"r", SlotExtent::Slot)),
-        (prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], Stage(HEADER, b"r", range)),
-        (prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", SlotExtent::Slot)),
-        (prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
-        (prefix(Step::Commit), &[b"w", b"c", b"b"], commit(SlotExtent::Slot)),
-        (prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(SlotExtent::Malformed)),
+        (step_prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
+        (step_prefix(Step::Hold), &[b"r"], Stage(HEADER, b"r", SlotExtent::Slot)),
+        (step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], Stage(HEADER, b"r", range)),
+        (step_prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", SlotExtent::Slot)),
+        (step_prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
+        (step_prefix(Step::Commit), &[b"w", b"c", b"b"], commit(SlotExtent::Slot)),
+        (
+            step_prefix(Step::Commit),
+            &[b"w", b"c", b"b", b"\xff\xff"],
+            commit(SlotExtent::Malformed),
+        ),
         (Step::Run.of(&TRANSACTION), &[], StepCall::Apply(TRANSACTION)),
         (Step::Drop.of(&TRANSACTION), &[], StepCall::Abort(TRANSACTION)),
         (Step::Resolve.of(&TRANSACTION), &[], StepCall::Resolve(TRANSACTION)),
@@ -77,7 +81,7 @@ fn every_step_round_trips() {
     for (head, rest, step) in cases {
         assert_decodes(head, rest, Envelope::Step(step));
     }
-    assert_eq!(transaction_step(&prefix(Step::Hold)), Some((Step::Hold, TRANSACTION)));
+    assert_eq!(transaction_step(&step_prefix(Step::Hold)), Some((Step::Hold, TRANSACTION)));
 }
 
 #[test]
@@ -114,7 +118,7 @@ fn logged_bytes_keep_their_meaning() {
         \x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\x34\x12\x05\
         \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
         \x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x01";
-    assert_eq!(prefix(Step::Hold), hold);
+    assert_eq!(step_prefix(Step::Hold), hold);
     assert_decodes(hold.to_vec(), &[b"r"], Envelope::Step(Stage(HEADER, b"r", SlotExtent::Slot)));
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
@@ -141,8 +145,8 @@ fn a_malformed_call_is_no_ordinary_command() {
         (Step::Local, Step::Local.head(), &[]),
         (Step::Within, Step::Within.of_claim(7), &[]),
         (Step::Release, Step::Release.head(), &[b"short"]),
-        (Step::Try, prefix(Step::Try), &[b"r"]),
-        (Step::Hold, prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT, b"more"]),
+        (Step::Try, step_prefix(Step::Try), &[b"r"]),
+        (Step::Hold, step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT, b"more"]),
         (Step::Ask, Step::Ask.head(), &[b"short", b"b"]),
         (Step::Run, Step::Run.of(&TRANSACTION), &[b"more"]),
     ];
@@ -150,7 +154,11 @@ fn a_malformed_call_is_no_ordinary_command() {
         assert_decodes(head, rest, Envelope::Step(StepCall::Malformed(Some(step))));
     }
     assert_decodes(Vec::new(), &[CROSS], Envelope::Step(StepCall::Malformed(None)));
-    assert_decodes(Vec::new(), &[LOCKS, b"STEAL"], Envelope::Locks(LockCall::Malformed(None)));
+    assert_decodes(
+        Vec::new(),
+        &[LOCKS_COMMAND, b"STEAL"],
+        Envelope::Locks(LockCall::Malformed(None)),
+    );
     let malformed = Envelope::Locks(LockCall::Malformed(Some(LockOp::LeaveQueue)));
     assert_decodes(LockOp::LeaveQueue.encode(&[b"short"]), &[], malformed);
 
@@ -169,7 +177,7 @@ fn a_malformed_call_is_no_ordinary_command() {
 #[test]
 fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
     let grouped = |step: Step| step.grouped(&TRANSACTION, &STEP_PARAMS);
-    let header = Header { is_grouped: true, ..HEADER };
+    let header = StepHeader { is_grouped: true, ..HEADER };
     let attempt = Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
     let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
         (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
@@ -196,6 +204,7 @@ fn encoded_calls_are_told_apart_without_splitting_them() {
 
     let provisional = StepParams { is_provisional: true, ..STEP_PARAMS };
     assert!(is_provisional_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
-    let others = [prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
+    let others =
+        [step_prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
     assert!(!others.iter().any(|call| is_provisional_read(call)));
 }

@@ -28,8 +28,8 @@ impl Log {
         bytes_max: usize,
     ) -> Option<ReadSpan> {
         let stretch =
-            self.index.locate_entries(group, from, self.window.durable_upto(), bytes_max)?;
-        let (last, durable) = (stretch.last_batch(), self.window.durable_upto());
+            self.index.locate_entries(group, from, self.write_window.durable_upto(), bytes_max)?;
+        let (last, durable) = (stretch.last_batch(), self.write_window.durable_upto());
         assert!(last <= durable, "reads batch {last}, durable up to {durable}");
         self.index.adjust_read_count(stretch.segment, 1);
         Some(stretch)
@@ -43,14 +43,14 @@ impl Log {
         bytes_max: usize,
     ) -> Option<ReadSpan> {
         let stretch =
-            self.index.locate_for_groups(wanted, self.window.durable_upto(), bytes_max)?;
+            self.index.locate_for_groups(wanted, self.write_window.durable_upto(), bytes_max)?;
         self.index.adjust_read_count(stretch.segment, 1);
         Some(stretch)
     }
 
     /// Keeps each group's entries from the given index on readable, even if trimmed, until the next call.
     pub fn retain_entries(&mut self, needs: impl Iterator<Item = (GroupId, Index)>) {
-        self.index.retain_entries(needs, self.window.last_issued().next());
+        self.index.retain_entries(needs, self.write_window.last_issued().next());
         self.release_segments();
     }
 
@@ -66,7 +66,7 @@ impl Log {
         let oldest = self.oldest_segment()?;
         let stretch = self.index.locate_pinning(from, bytes_max)?;
         // Even the oldest segment may still have writes in flight, because writes to two segments can overlap.
-        if stretch.last_batch() > self.window.durable_upto() {
+        if stretch.last_batch() > self.write_window.durable_upto() {
             return None;
         }
         // `end_read` unpins the span's segment, so that must be the one pinned here.

@@ -60,14 +60,14 @@ fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
     let damage = Damage { segment, offset, first_batch: last_batch, last_batch, entries };
     let recovered = bench.recover();
     assert_eq!(recovered.damage, [damage]);
-    assert_eq!(kept(&recovered.groups[&G1]), (vec![1], Some(LossRecord::ENTRIES)));
+    assert_eq!(kept(&recovered.groups[&G1]), (vec![1], Some(LossRecord::LOST_ENTRIES)));
 }
 
 /// A recycled segment still holds the batches of its earlier use, with sound checksums.
 #[test]
 fn a_batch_with_another_salt_is_not_read() {
     let mut bytes = Vec::with_capacity(BLOCK);
-    batch::encode(&mut bytes, &BatchHeader { salt: 7, ..BatchHeader::default() }, &[]);
+    batch::encode_batch(&mut bytes, &BatchHeader { salt: 7, ..BatchHeader::default() }, &[]);
     assert!(Batch::parse(&bytes, 7).is_some());
     assert!(Batch::parse(&bytes, 8).is_none());
 }
@@ -106,21 +106,21 @@ fn a_damaged_log_is_repaired_by_appending() {
     bench.seal_idle();
     damage_header(&mut bench, lost);
     let found = bench.restart();
-    assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::VOTES)));
-    assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::VOTES)));
+    assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
 
     bench.stage_lost_votes(G1, Index(1));
     bench.stage_lost_votes(G2, Index(1));
     bench.append(G1, 2, b"two");
     let found = bench.restart();
-    assert_eq!(kept(&found[&G1]), (vec![1, 2], Some(LossRecord::VOTES)));
-    assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::VOTES)));
+    assert_eq!(kept(&found[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
     bench.append(G2, 2, b"another");
     bench.log.stage_loss_repaired(G1);
     bench.append(G1, 3, b"three");
     let found = bench.restart();
     assert_eq!(kept(&found[&G1]), (vec![1, 2, 3], None));
-    assert_eq!(kept(&found[&G2]), (vec![1, 2], Some(LossRecord::VOTES)));
+    assert_eq!(kept(&found[&G2]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
 }
 
 /// The log must never start with a segment whose first batch is known to be damaged.
@@ -169,10 +169,14 @@ fn a_data_loss_record_does_not_cover_later_damage() {
 
     damage_header(&mut bench, batches[1]);
     let found = bench.restart();
-    assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::VOTES)), "its entry 2 was there then");
+    assert_eq!(
+        kept(&found[&G1]),
+        (vec![1], Some(LossRecord::LOST_VOTES)),
+        "its entry 2 was there then"
+    );
     bench.stage_lost_votes(G1, Index(1));
     bench.append(G1, 2, b"again");
-    assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::VOTES)));
+    assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
 }
 
 /// A group's reset record is lost, but the next segment repeats it. Entries from before the reset must stay dropped,
@@ -189,7 +193,7 @@ fn a_lost_reset_is_restored_from_the_next_preamble() {
     damage_header(&mut bench, restart);
     let kept = |group: &RecoveredGroup| (group.last_reset, indices(group), group.loss_kind());
     let found = bench.restart();
-    assert_eq!(kept(&found[&G2]), (Some(mark), vec![], Some(LossRecord::VOTES)));
+    assert_eq!(kept(&found[&G2]), (Some(mark), vec![], Some(LossRecord::LOST_VOTES)));
 
     bench.stage_lost_votes(G2, Index(70));
     bench.append(G2, 71, b"again");
@@ -213,7 +217,7 @@ fn a_returned_group_is_active_even_if_its_reset_is_lost() {
     damage_header(&mut bench, back);
     let group = &bench.recover().groups[&G2];
     let kept = (group.retired, group.last_reset, indices(group), group.loss_kind());
-    assert_eq!(kept, (false, Some(SnapshotMark::default()), vec![], Some(LossRecord::VOTES)));
+    assert_eq!(kept, (false, Some(SnapshotMark::default()), vec![], Some(LossRecord::LOST_VOTES)));
 }
 
 /// A repair stays valid when a segment with part of the damage is released.
@@ -271,7 +275,7 @@ fn a_data_loss_record_outlives_its_segment() {
     let mut bench = TestLog::new(16);
     bench.stage_lost_votes(G1, Index(0));
     bench.append_and_trim(G2, 1..60, 0);
-    assert_eq!(bench.restart()[&G1].loss_kind(), Some(LossRecord::VOTES));
+    assert_eq!(bench.restart()[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
 }
 
 #[test]
@@ -353,7 +357,7 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     assert_eq!(bench.log.live_segments(), 2);
     bench.fill_segments(&mut index, 3);
     let found = with_damaged_copies(&mut bench, first);
-    assert_eq!(kept(&found), (vec![], Some(LossRecord::ENTRIES)), "nothing else holds them");
+    assert_eq!(kept(&found), (vec![], Some(LossRecord::LOST_ENTRIES)), "nothing else holds them");
     let second = copies(&mut bench);
     let found = with_damaged_copies(&mut bench, second);
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the first copies are there");

@@ -27,7 +27,7 @@ fn log_with_end_mark() -> (TestLog, u64) {
 /// Restarts a log that lost its tail, and seals a `LossRecord`. Returns the last surviving index.
 fn begin_repair(bench: &mut TestLog) -> u64 {
     let found = bench.restart();
-    assert_eq!(found[&G1].loss_kind(), Some(LossRecord::VOTES));
+    assert_eq!(found[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
     let left = indices(&found[&G1]).len() as u64;
     bench.stage_lost_votes(G1, Index(left));
     bench.seal();

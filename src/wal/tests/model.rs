@@ -11,7 +11,7 @@ use crate::record::{GroupRecord, Record};
 use crate::testing::{Disk, test_config};
 use crate::{
     BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, ReadSpan, RecoveredGroup,
-    SnapshotMark, Write,
+    SegmentWrite, SnapshotMark,
 };
 
 const GROUP_COUNT: u32 = 4;
@@ -241,7 +241,7 @@ impl ModelTest {
     }
 
     /// Adds a model state for each write, as a copy of the previous one. `seal` then applies the staged records.
-    fn track_writes(&mut self, writes: &[Write]) {
+    fn track_writes(&mut self, writes: &[SegmentWrite]) {
         for write in writes {
             let (number, state) = self.states_by_batch.back().expect("never empty").clone();
             assert_eq!(write.id.0, number.next().0);
@@ -352,7 +352,7 @@ impl ModelTest {
     /// Recovers the log, compares it with the model, and resumes it.
     fn restart(&mut self) {
         let recovered = self.disk.recover(&self.config).expect("nothing was damaged");
-        let end = recovered.state.last_batch;
+        let end = recovered.log_state.last_batch;
         let acknowledged = self.log.durable_batch();
         let position = self.states_by_batch.iter().position(|(number, _)| *number == end);
         let position = position.unwrap_or_else(|| panic!("{end} after {acknowledged}"));
@@ -360,7 +360,7 @@ impl ModelTest {
         self.verify(&recovered.groups, &state);
 
         self.config.seed += 1;
-        self.log = Log::resume(self.config, recovered.state);
+        self.log = Log::resume(self.config, recovered.log_state);
         assert_eq!(self.log.durable_batch(), end);
         self.staged_records.clear();
         self.latest_state = state.clone();

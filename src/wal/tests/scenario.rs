@@ -7,7 +7,7 @@ use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 use crate::testing::{Disk, test_config};
 use crate::{
     BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, LogError, LossRecord,
-    Recovered, RecoveredGroup, SegmentId, SnapshotMark, Write,
+    RecoveredGroup, RecoveredLog, SegmentId, SegmentWrite, SnapshotMark,
 };
 
 pub(super) const G1: GroupId = GroupId(1);
@@ -18,7 +18,7 @@ pub(super) struct TestLog {
     pub(super) config: LogConfig,
     pub(super) log: Log,
     pub(super) disk: Disk,
-    pub(super) writes: Vec<Write>,
+    pub(super) writes: Vec<SegmentWrite>,
 }
 
 impl TestLog {
@@ -31,8 +31,8 @@ impl TestLog {
     }
 
     /// Resumes the log that was recovered from `disk`, without creating segments.
-    pub(super) fn resume(config: LogConfig, disk: Disk, recovered: Recovered) -> Self {
-        Self { config, log: Log::resume(config, recovered.state), disk, writes: Vec::new() }
+    pub(super) fn resume(config: LogConfig, disk: Disk, recovered: RecoveredLog) -> Self {
+        Self { config, log: Log::resume(config, recovered.log_state), disk, writes: Vec::new() }
     }
 
     pub(super) fn create_segments(&mut self) {
@@ -94,7 +94,7 @@ impl TestLog {
     }
 
     pub(super) fn stage_lost_votes(&mut self, group: GroupId, resume_after: Index) {
-        self.log.stage_data_loss(group, LossRecord { kind: LossRecord::VOTES, resume_after });
+        self.log.stage_data_loss(group, LossRecord { kind: LossRecord::LOST_VOTES, resume_after });
     }
 
     /// Simulates a power loss in which only the last pending write reaches the disk.
@@ -117,14 +117,14 @@ impl TestLog {
         self.perform_writes();
     }
 
-    pub(super) fn recover(&self) -> Recovered {
+    pub(super) fn recover(&self) -> RecoveredLog {
         self.disk.recover(&self.config).expect("an undamaged log")
     }
 
     /// Simulates a process restart, and returns the recovered groups.
     pub(super) fn restart(&mut self) -> RecoveredGroups {
         let recovered = self.recover();
-        self.log = Log::resume(self.config, recovered.state);
+        self.log = Log::resume(self.config, recovered.log_state);
         self.writes.clear();
         self.create_segments();
         recovered.groups
@@ -235,7 +235,8 @@ fn a_retired_group_keeps_only_its_hard_state() {
     bench.log.stage_retirement(G1);
     bench.append_and_trim(G2, 1..200, 1);
     // The group's acknowledged entries are dropped too, so it is marked as having lost entries.
-    let data_loss = Some(LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) });
+    let data_loss =
+        Some(LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) });
     let hard_state = Some(state);
     let expected =
         RecoveredGroup { hard_state, data_loss, retired: true, ..RecoveredGroup::default() };
@@ -643,7 +644,7 @@ fn the_chain_refuses_a_successor_of_another_batch() {
     let mut bench = TestLog::new(16);
     bench.append(G1, 1, b"one");
     bench.restart();
-    let mut twin = Log::resume(bench.config, bench.recover().state);
+    let mut twin = Log::resume(bench.config, bench.recover().log_state);
 
     let mut stale = Vec::new();
     for (index, payload) in [(2, b"lost"), (3, b"late")] {
@@ -671,7 +672,7 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
     bench.lose_all_but_last_write();
     bench.disk.files.remove(&SegmentId(2)).expect("the spare");
 
-    let mut log = Log::resume(bench.config, bench.recover().state);
+    let mut log = Log::resume(bench.config, bench.recover().log_state);
     let mut wanted = Vec::new();
     log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [SegmentId(2)], "the first segment is no spare yet");

@@ -36,7 +36,7 @@ fn sample_groups() -> RecoveredGroups {
     let entries = |range: std::ops::RangeInclusive<u64>, bytes| {
         range.map(|index| make_entry(index, bytes)).collect::<Vec<_>>()
     };
-    let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
+    let forgotten = LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) };
     let found = |hard_state, last_reset, retired: bool, entries| RecoveredGroup {
         hard_state,
         last_reset,

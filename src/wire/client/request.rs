@@ -11,10 +11,10 @@ use crate::frame::{Frame, FrameKind};
 use crate::generated::client as schema;
 
 /// Operation flag: `Compare` or `CompareAndSet` expects the key to be absent.
-pub const EXPECT_ABSENT: u8 = 1;
+pub const FLAG_EXPECT_ABSENT: u8 = 1;
 
 /// Operation flag: the key field of a `Call` holds its slot, as two little-endian bytes.
-pub const BY_SLOT: u8 = 2;
+pub const FLAG_BY_SLOT: u8 = 2;
 
 /// Operation flag: the operation is deferred unless the group has run the previous one (`schema/across.md`).
 pub const ORDERED: u8 = 4;
@@ -143,11 +143,11 @@ pub enum OperationKind {
     Append,
     /// Removes the key.
     Delete,
-    /// Writes the value if the key holds `expected`, or is absent with `EXPECT_ABSENT`.
+    /// Writes the value if the key holds `expected`, or is absent with `FLAG_EXPECT_ABSENT`.
     CompareAndSet,
     /// Adds a signed 64-bit little-endian delta (the 8 value bytes) to a decimal integer value.
     Increment,
-    /// Changes nothing; fails unless the key holds `expected`, or is absent with `EXPECT_ABSENT`.
+    /// Changes nothing; fails unless the key holds `expected`, or is absent with `FLAG_EXPECT_ABSENT`.
     Compare,
     /// Carries out one of Redis' commands: the value is its arguments (`base::call`).
     Call,
@@ -196,9 +196,9 @@ pub struct Operation<'a> {
     pub sequence: Sequence,
     /// The command's type.
     pub kind: OperationKind,
-    /// Any of `EXPECT_ABSENT`, `BY_SLOT`, `ORDERED` and `FLAG_MAY_OVERTAKE`.
+    /// Any of `FLAG_EXPECT_ABSENT`, `FLAG_BY_SLOT`, `ORDERED` and `FLAG_MAY_OVERTAKE`.
     pub flags: u8,
-    /// The key, `1..=KEY_MAX` bytes; with `BY_SLOT` the slot instead.
+    /// The key, `1..=KEY_MAX` bytes; with `FLAG_BY_SLOT` the slot instead.
     pub key: &'a [u8],
     /// The value, at most `VALUE_MAX` bytes, of a `Call` at most `CALL_MAX`; empty where the kind has none.
     pub value: &'a [u8],
@@ -209,7 +209,7 @@ pub struct Operation<'a> {
 impl Operation<'_> {
     /// Returns the command's slot, or `None` if it gives an invalid slot number.
     pub fn slot(&self) -> Option<Slot> {
-        if self.flags & BY_SLOT == 0 {
+        if self.flags & FLAG_BY_SLOT == 0 {
             return Some(Slot::of_key(self.key));
         }
         Slot::new(u16::from_le_bytes(self.key.try_into().ok()?))
@@ -322,7 +322,7 @@ fn checked_length(position: usize, row: &schema::Operation) -> Result<usize, Wir
     };
     limited("key", key, 1, KEY_MAX)?;
     let is_call = row.kind() == OperationKind::Call.number();
-    if row.flags() & BY_SLOT != 0 && !(is_call && key == 2) {
+    if row.flags() & FLAG_BY_SLOT != 0 && !(is_call && key == 2) {
         return Err(WireError::BadSlot { position });
     }
     limited("value", value, 0, if is_call { CALL_MAX } else { VALUE_MAX })?;
@@ -387,8 +387,10 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
 
 fn parse_write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
     let write = FlatTable::root(body)?;
-    let (rows, data) =
-        (write.required(schema::Write::VT_OPERATIONS)?, write.required(schema::Write::VT_DATA)?);
+    let (rows, data) = (
+        write.required_vector(schema::Write::VT_OPERATIONS)?,
+        write.required_vector(schema::Write::VT_DATA)?,
+    );
     let (atomic, batch) =
         (write.u8(schema::Write::VT_ATOMIC)? != 0, Batch::validated(rows, data, |_, _| Ok(()))?);
     if atomic {
@@ -406,8 +408,10 @@ fn parse_write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
 
 fn parse_read_batch(body: &[u8]) -> Result<ReadBatch<'_>, WireError> {
     let read = FlatTable::root(body)?;
-    let (rows, data) =
-        (read.required(schema::Read::VT_OPERATIONS)?, read.required(schema::Read::VT_DATA)?);
+    let (rows, data) = (
+        read.required_vector(schema::Read::VT_OPERATIONS)?,
+        read.required_vector(schema::Read::VT_DATA)?,
+    );
     Ok(ReadBatch {
         request: read.u64(schema::Read::VT_REQUEST)?,
         group: GroupId(read.u32(schema::Read::VT_GROUP)?),
@@ -450,6 +454,6 @@ pub fn operation_kinds(frame: &Frame<'_>) -> Result<Vec<u8>, WireError> {
         FrameKind::Read => schema::Read::VT_OPERATIONS,
         other => return Err(WireError::UnexpectedKind(other)),
     };
-    let rows: &[EncodedOperation] = FlatTable::root(frame.body)?.required(field)?;
+    let rows: &[EncodedOperation] = FlatTable::root(frame.body)?.required_vector(field)?;
     Ok(rows.iter().map(|&row| schema::Operation(row).kind()).collect())
 }

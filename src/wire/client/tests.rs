@@ -5,7 +5,7 @@ use super::*;
 use crate::WireError;
 use crate::frame::{Frame, FrameEncoder, FrameKind};
 use crate::generated::client as schema;
-use crate::tests::{encoded, operation, sole_frame};
+use crate::tests::{encode_aligned, operation, sole_frame};
 
 const REPLY_HEAD: ReplyHead = ReplyHead {
     request: 1,
@@ -69,7 +69,8 @@ fn writes_arrive_as_they_were_sent() {
         assert_eq!(builder.len(), commands.len());
         let (group, session) = (GroupId(random.u32(..)), SessionId(random.u64(..)));
         let lowest = Sequence(random.u64(..));
-        let buffer = encoded(|out| builder.encode_write(request, group, session, lowest, out));
+        let buffer =
+            encode_aligned(|out| builder.encode_write(request, group, session, lowest, out));
         let frame = sole_frame(&buffer);
         let batch = parse_write(&frame);
         assert_eq!((batch.request, batch.group, batch.session), (request, group, session));
@@ -86,7 +87,7 @@ fn encode_atomic_batch(keys: &[&[u8]], sequences: &[u64]) -> AlignedBuf {
         builder.push(&Operation { value: b"v", ..operation(sequence, OperationKind::Put, key) });
     }
     builder.make_atomic();
-    encoded(|out| builder.encode_write(1, GroupId(2), SessionId(3), Sequence(1), out))
+    encode_aligned(|out| builder.encode_write(1, GroupId(2), SessionId(3), Sequence(1), out))
 }
 
 #[test]
@@ -108,7 +109,7 @@ fn an_atomic_batch_has_one_slot_and_no_gaps() {
 #[test]
 fn a_frame_without_the_flag_is_not_atomic() {
     let row = schema::Operation::new(5, 1, 0, 1, OperationKind::Put.number(), 0, 0);
-    let before = encoded(|out| {
+    let before = encode_aligned(|out| {
         let mut encoder = FrameEncoder::default();
         let data = encoder.bytes(b"kv");
         let body = encoder.body();
@@ -125,7 +126,8 @@ fn a_frame_without_the_flag_is_not_atomic() {
     });
     let mut builder = RequestBuilder::new();
     builder.push(&Operation { value: b"v", ..operation(5, OperationKind::Put, b"k") });
-    let now = encoded(|out| builder.encode_write(1, GroupId(2), SessionId(3), Sequence(4), out));
+    let now =
+        encode_aligned(|out| builder.encode_write(1, GroupId(2), SessionId(3), Sequence(4), out));
     let [before, now] =
         [&before, &now].map(|buffer| format!("{:?}", parse_write(&sole_frame(buffer))));
     assert!(now.contains("atomic: false"), "{now}");
@@ -137,7 +139,7 @@ fn reads_arrive_as_they_were_sent() {
     let mut builder = RequestBuilder::new();
     builder.push_get(b"one");
     builder.push_get(b"two");
-    let buffer = encoded(|out| builder.encode_read(9, GroupId(4), out));
+    let buffer = encode_aligned(|out| builder.encode_read(9, GroupId(4), out));
     let frame = sole_frame(&buffer);
     assert_eq!(peek_route(&frame), Ok((9, GroupId(4))));
     let Ok(Request::Read(batch)) = parse_request(&frame) else { panic!("no read") };
@@ -149,14 +151,14 @@ fn reads_arrive_as_they_were_sent() {
 #[test]
 fn session_and_map_requests_round_trip() {
     let (group, session) = (GroupId(7), SessionId(8));
-    let open = encoded(|out| encode_open_session(1, group, out));
-    let close = encoded(|out| encode_close_session(2, group, session, out));
-    let map = encoded(|out| encode_map_request(3, out));
+    let open = encode_aligned(|out| encode_open_session(1, group, out));
+    let close = encode_aligned(|out| encode_close_session(2, group, session, out));
+    let map = encode_aligned(|out| encode_map_request(3, out));
     let [open, close, map] = [&open, &close, &map].map(sole_frame);
     let read = |frame| format!("{:?}", parse_request(frame).expect("a request"));
     assert_eq!(read(&open), "OpenSession { request: 1, group: GroupId(7), owner: None }");
     let sent = sunstar_base::SessionOwner::from_words([4, 5, 6]).expect("a node");
-    let owned = encoded(|out| encode_open_owned_session(1, group, sent, out));
+    let owned = encode_aligned(|out| encode_open_owned_session(1, group, sent, out));
     let Ok(Request::OpenSession { owner, .. }) = parse_request(&sole_frame(&owned)) else {
         panic!("another request")
     };
@@ -175,7 +177,7 @@ fn a_write_among_reads_is_refused_and_an_unknown_command_is_not() {
         let mut builder = RequestBuilder::new();
         builder.push_get(b"key");
         builder.push(&command.operation());
-        let buffer = encoded(|out| builder.encode_read(9, GroupId(4), out));
+        let buffer = encode_aligned(|out| builder.encode_read(9, GroupId(4), out));
         match parse_request(&sole_frame(&buffer)) {
             Ok(_) => assert!(kind == 0 || kind > 6, "kind {kind}"),
             Err(error) => {
@@ -192,7 +194,7 @@ fn unvalidated_write(rows: &[schema::Operation], data: &[u8]) -> AlignedBuf {
     let operations = Some(encoder.body().create_vector(rows));
     let args = schema::WriteArgs { operations, data, ..Default::default() };
     let root = schema::Write::create(encoder.body(), &args);
-    encoded(|out| encoder.finish(FrameKind::Write, root, out))
+    encode_aligned(|out| encoder.finish(FrameKind::Write, root, out))
 }
 
 fn operation_row(key: u16, value: u32, expected: u32) -> schema::Operation {
@@ -239,7 +241,7 @@ fn a_full_frame_passes_and_nothing_fits_after_it() {
         builder.push_get(b"k");
     }
     assert!(!builder.fits(1));
-    let buffer = encoded(|out| builder.encode_read(1, GroupId(1), out));
+    let buffer = encode_aligned(|out| builder.encode_read(1, GroupId(1), out));
     assert!(parse_request(&sole_frame(&buffer)).is_ok());
 
     builder.clear();
@@ -254,7 +256,8 @@ fn a_full_frame_passes_and_nothing_fits_after_it() {
         room -= 1;
     }
     builder.push(&Operation { value: &value[..room], ..short });
-    let buffer = encoded(|out| builder.encode_write(1, GroupId(1), SessionId(1), Sequence(1), out));
+    let buffer =
+        encode_aligned(|out| builder.encode_write(1, GroupId(1), SessionId(1), Sequence(1), out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= CLIENT_FRAME_BODY_MAX, "{}", frame.body.len());
     assert!(frame.body.len() > CLIENT_FRAME_BODY_MAX - 200, "{}", frame.body.len());
@@ -294,7 +297,7 @@ fn replies_arrive_as_they_were_sent() {
         for (answer, value) in &answers {
             builder.push(*answer, (!value.is_empty()).then_some(value));
         }
-        let buffer = encoded(|out| builder.encode(&head, out));
+        let buffer = encode_aligned(|out| builder.encode(&head, out));
         assert!(builder.is_empty());
         let frame = sole_frame(&buffer);
         let reply = parse_reply(&frame).expect("a reply");
@@ -311,7 +314,7 @@ fn a_refusal_says_why_and_drops_the_answers() {
     builder.push(OK_ANSWER, Some(b"value"));
     let long = "ü".repeat(2_000);
     for (detail, read) in [(None, ""), (Some("why"), "why"), (Some(&*long), &long[..1024])] {
-        let buffer = encoded(|out| builder.encode_refusal(&head, detail, out));
+        let buffer = encode_aligned(|out| builder.encode_refusal(&head, detail, out));
         let frame = sole_frame(&buffer);
         let reply = parse_reply(&frame).expect("a reply");
         assert_eq!((reply.head, reply.detail, reply.is_empty()), (head, read, true));
@@ -329,7 +332,7 @@ fn values_that_do_not_fit_a_reply_are_asked_for_again() {
     while builder.len() < FRAME_COMMANDS_MAX {
         builder.push(OK_ANSWER, None);
     }
-    let buffer = encoded(|out| builder.encode(&REPLY_HEAD, out));
+    let buffer = encode_aligned(|out| builder.encode(&REPLY_HEAD, out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= CLIENT_FRAME_BODY_MAX, "{}", frame.body.len());
     let reply = parse_reply(&frame).expect("a reply");
@@ -345,7 +348,7 @@ fn a_write_whose_reply_does_not_fit_is_not_asked_for_again() {
     for _ in 0..4 {
         builder.push_write(OK_ANSWER, Some(&vec![7; VALUE_MAX]));
     }
-    let buffer = encoded(|out| builder.encode(&REPLY_HEAD, out));
+    let buffer = encode_aligned(|out| builder.encode(&REPLY_HEAD, out));
     let reply = parse_reply(&sole_frame(&buffer)).expect("a reply");
     let statuses: Vec<Status> = reply.answers().map(|(answer, _)| answer.status).collect();
     assert_eq!(statuses, [OK_ANSWER.status, OK_ANSWER.status, OK_ANSWER.status, Status::Forgotten]);
@@ -362,7 +365,7 @@ fn a_reply_with_inconsistent_lengths_is_rejected() {
         ..Default::default()
     };
     let root = schema::Reply::create(body, &args);
-    let buffer = encoded(|out| encoder.finish(FrameKind::Reply, root, out));
+    let buffer = encode_aligned(|out| encoder.finish(FrameKind::Reply, root, out));
     let error = parse_reply(&sole_frame(&buffer)).expect_err("forged");
     assert_eq!(error, WireError::DataLength { claimed: 4 + (1 << 20), present: 4 });
 }
@@ -400,7 +403,7 @@ fn a_frame_sealed_in_place_has_the_bytes_of_one_that_is_encoded() {
             builder.make_atomic();
         }
         let (group, session) = (GroupId(2), random.bool().then_some((SessionId(3), Sequence(4))));
-        let expected = encoded(|out| match session {
+        let expected = encode_aligned(|out| match session {
             Some((session, lowest)) => whole.encode_write(request, group, session, lowest, out),
             None => whole.encode_read(request, group, out),
         });
@@ -422,7 +425,7 @@ fn an_owned_reply_matches_its_encoded_frame() {
         fill(&mut builder);
         let owned = builder.take(&REPLY_HEAD);
         fill(&mut builder);
-        let frame = encoded(|out| builder.encode(&REPLY_HEAD, out));
+        let frame = encode_aligned(|out| builder.encode(&REPLY_HEAD, out));
         let parsed = parse_reply(&sole_frame(&frame)).expect("a reply");
         assert_eq!(format!("{:?}", owned.view()), format!("{parsed:?}"));
         assert_eq!(owned.into_values(), values.concat());

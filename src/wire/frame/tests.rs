@@ -1,10 +1,10 @@
 use sunstar_base::AlignedBuf;
 
 use super::*;
-use crate::tests::encoded;
+use crate::tests::encode_aligned;
 
 fn encode_frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
-    encoded(|out| append_frame(kind, body, out))
+    encode_aligned(|out| append_frame(kind, body, out))
 }
 
 /// Returns a frame with a modified header and a recomputed header checksum.
@@ -42,11 +42,11 @@ fn consecutive_frames_are_scanned() {
     assert!(trusted_frames(&buffer).map(|frame| frame.body).eq(bodies));
     let mut rest = &buffer[..];
     for body in bodies {
-        let Ok(Scanned::Frame(frame)) = scan(rest, 9) else { panic!("a frame") };
+        let Ok(Scanned::Frame(frame)) = scan_frame(rest, 9) else { panic!("a frame") };
         assert_eq!((frame.kind, frame.body), (FrameKind::Write, body));
         rest = &rest[frame.bytes.len()..];
     }
-    assert_eq!(scan(rest, 9), Ok(Scanned::Incomplete { needed: HEADER_LEN }));
+    assert_eq!(scan_frame(rest, 9), Ok(Scanned::Incomplete { needed: HEADER_LEN }));
     assert_eq!(scan_trusted(rest), None);
 }
 
@@ -71,7 +71,7 @@ fn each_refusal_names_its_cause() {
         (edit_header(|bytes| bytes[HEADER_LEN + 5] = 1), FrameError::BadChecksum),
     ];
     for (bytes, error) in cases {
-        assert_eq!(scan(&bytes, 100), Err(error), "{error}");
+        assert_eq!(scan_frame(&bytes, 100), Err(error), "{error}");
     }
 }
 
@@ -79,15 +79,15 @@ fn each_refusal_names_its_cause() {
 fn an_oversized_frame_is_refused_by_its_header_alone() {
     let frame = encode_frame(FrameKind::Write, &[7; 101]);
     let header = AlignedBuf::copy_of(&frame[..HEADER_LEN]);
-    assert_eq!(scan(&header, 100), Err(FrameError::TooLarge { length: 101, max: 100 }));
-    assert_eq!(scan(&header, 101), Ok(Scanned::Incomplete { needed: frame.len() }));
+    assert_eq!(scan_frame(&header, 100), Err(FrameError::TooLarge { length: 101, max: 100 }));
+    assert_eq!(scan_frame(&header, 101), Ok(Scanned::Incomplete { needed: frame.len() }));
 }
 
 #[test]
 fn a_misaligned_buffer_is_refused() {
     let mut shifted = AlignedBuf::copy_of(b"x");
     shifted.extend_from_slice(&encode_frame(FrameKind::Ping, b"body"));
-    assert_eq!(scan(&shifted[1..], 100), Err(FrameError::Misaligned));
+    assert_eq!(scan_frame(&shifted[1..], 100), Err(FrameError::Misaligned));
 }
 
 #[test]

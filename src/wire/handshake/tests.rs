@@ -5,7 +5,7 @@ use sunstar_base::{AlignedBuf, hex_dump};
 use super::PeerPurpose::{FailureDetector, ReplicaLink};
 use super::*;
 use crate::frame::PROTOCOL_VERSION;
-use crate::tests::{encoded, sole_frame};
+use crate::tests::{encode_aligned, sole_frame};
 
 #[test]
 fn hellos_arrive_as_they_were_sent() {
@@ -24,7 +24,7 @@ fn hellos_arrive_as_they_were_sent() {
             epoch: random.u64(..),
             address: random.bool().then(|| "host:7401".to_owned()),
         };
-        let buffer = encoded(|out| hello.encode(out));
+        let buffer = encode_aligned(|out| hello.encode(out));
         assert_eq!(PeerHello::parse(&sole_frame(&buffer)), Ok(hello.clone()));
 
         let PeerHello { protocol, cluster, node, incarnation, core, smp, .. } = hello;
@@ -43,15 +43,15 @@ fn hellos_arrive_as_they_were_sent() {
             has_met: random.bool(),
             came_later: random.bool(),
         };
-        let buffer = encoded(|out| reply.encode(out));
+        let buffer = encode_aligned(|out| reply.encode(out));
         assert_eq!(PeerHelloReply::parse(&sole_frame(&buffer)), Ok(reply.clone()));
 
         let reply = ClientHelloReply { protocol, cluster, node, core, smp, refusal: reply.refusal };
-        let buffer = encoded(|out| reply.encode(out));
+        let buffer = encode_aligned(|out| reply.encode(out));
         assert_eq!(ClientHelloReply::parse(&sole_frame(&buffer)), Ok(reply));
 
         let hello = ClientHello { protocol, cluster, group: GroupId(random.u32(..)) };
-        let buffer = encoded(|out| hello.encode(out));
+        let buffer = encode_aligned(|out| hello.encode(out));
         assert_eq!(ClientHello::parse(&sole_frame(&buffer)), Ok(hello));
     }
 }
@@ -62,8 +62,8 @@ fn a_ping_and_its_pong_differ_in_kind_alone() {
     let replaced = vec![Replaced { node, incarnation, generation: 1 }; NODES_MAX];
     let (number, clock) = (u64::MAX, WallTime(5));
     let ping = Ping { number, replaced, clock, wants_digest: true, digest: vec![7] };
-    let question = encoded(|out| ping.encode(out));
-    let answer = encoded(|out| ping.encode_pong(out));
+    let question = encode_aligned(|out| ping.encode(out));
+    let answer = encode_aligned(|out| ping.encode_pong(out));
     assert_eq!(sole_frame(&question).kind, FrameKind::Ping);
     assert_eq!(sole_frame(&answer).kind, FrameKind::Pong);
     assert!(question.len() < PING_BODY_MAX, "however many were replaced");
@@ -76,7 +76,7 @@ fn an_unknown_purpose_is_refused() {
     let mut encoder = FrameEncoder::default();
     let args = schema::PeerHelloArgs { purpose: 2, ..Default::default() };
     let root = schema::PeerHello::create(encoder.body(), &args);
-    let buffer = encoded(|out| encoder.finish(FrameKind::PeerHello, root, out));
+    let buffer = encode_aligned(|out| encoder.finish(FrameKind::PeerHello, root, out));
     assert_eq!(PeerHello::parse(&sole_frame(&buffer)), Err(WireError::UnknownPurpose(2)));
 }
 
@@ -120,12 +120,12 @@ fn the_handshake_encoding_is_stable() {
     let replaced = vec![Replaced { node: NodeId(3), incarnation, generation: 1 }];
     let ping = Ping { number: 9, replaced, ..Ping::default() };
     let frames = [
-        encoded(|out| client.encode(out)),
-        encoded(|out| to_client.encode(out)),
-        encoded(|out| peer.encode(out)),
-        encoded(|out| to_peer.encode(out)),
-        encoded(|out| ping.encode(out)),
-        encoded(|out| ping.encode_pong(out)),
+        encode_aligned(|out| client.encode(out)),
+        encode_aligned(|out| to_client.encode(out)),
+        encode_aligned(|out| peer.encode(out)),
+        encode_aligned(|out| to_peer.encode(out)),
+        encode_aligned(|out| ping.encode(out)),
+        encode_aligned(|out| ping.encode_pong(out)),
     ];
     let written: Vec<u8> = frames.iter().flat_map(|frame| frame.iter().copied()).collect();
     expect_file!["../../../schema/handshake.hex"].assert_eq(&hex_dump::of(&written));

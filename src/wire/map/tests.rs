@@ -1,8 +1,8 @@
 use super::*;
-use crate::tests::{encoded, sample_map, sole_frame};
+use crate::tests::{encode_aligned, sample_map, sole_frame};
 
 fn round_trip(view: &ClusterView) -> Result<(u64, ClusterView), WireError> {
-    let buffer = encoded(|out| view.encode(42, out));
+    let buffer = encode_aligned(|out| view.encode(42, out));
     parse_map_reply(&sole_frame(&buffer))
 }
 
@@ -31,7 +31,7 @@ fn the_largest_map_passes() {
     view.slots = slots
         .map(|slot| SlotRun { first: slot, last: slot, group: GroupId(u32::from(slot) + 1) })
         .collect();
-    let buffer = encoded(|out| view.encode(42, out));
+    let buffer = encode_aligned(|out| view.encode(42, out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= sunstar_base::limits::CLIENT_FRAME_BODY_MAX);
     assert_eq!(parse_map_reply(&frame), Ok((42, view)));
@@ -84,7 +84,7 @@ fn shared_offsets_cannot_inflate_a_map() {
         ..Default::default()
     };
     let root = schema::MapReply::create(body, &args);
-    let buffer = encoded(|out| encoder.finish(FrameKind::MapReply, root, out));
+    let buffer = encode_aligned(|out| encoder.finish(FrameKind::MapReply, root, out));
     let error = parse_map_reply(&sole_frame(&buffer)).expect_err("it unfolds");
     assert!(error.to_string().contains("Apparent size too large"), "{error}");
 }

@@ -29,11 +29,11 @@ pub enum Order<'a> {
         /// The new epoch.
         epoch: u64,
         /// The epoch in which the group was created.
-        created: u64,
+        created_epoch: u64,
         /// All slots that the group will own, with their likely current holders; group 0 if unknown.
-        owned: Vec<SlotRun>,
+        owned_slots: Vec<SlotRun>,
         /// The other slots that the group holds or awaits, with their new owners.
-        lost: Vec<SlotRun>,
+        lost_slots: Vec<SlotRun>,
     },
     /// Corrects the source groups of slots that this group awaits.
     Expect {
@@ -239,8 +239,15 @@ impl Order<'_> {
             Order::BeginEpoch { epoch, gained_slots: ref gained, lost_slots: ref lost } => {
                 Fields { kind: Kind::BeginEpoch, epoch, gained, lost, ..none }
             }
-            Order::Adopt { epoch, created, ref owned, ref lost } => {
-                Fields { kind: Kind::Adopt, epoch, next: created, gained: owned, lost, ..none }
+            Order::Adopt { epoch, created_epoch, ref owned_slots, lost_slots: ref lost } => {
+                Fields {
+                    kind: Kind::Adopt,
+                    epoch,
+                    next: created_epoch,
+                    gained: owned_slots,
+                    lost,
+                    ..none
+                }
             }
             Order::Recovered { lost_groups: ref groups } => {
                 Fields { kind: Kind::Recovered, groups, ..none }
@@ -313,9 +320,9 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
         },
         Kind::Adopt => Order::Adopt {
             epoch,
-            created: step.next(),
-            owned: read_ranges(step.gained())?,
-            lost: read_ranges(step.lost())?,
+            created_epoch: step.next(),
+            owned_slots: read_ranges(step.gained())?,
+            lost_slots: read_ranges(step.lost())?,
         },
         Kind::Recovered => Order::Recovered { lost_groups: parse_groups(&step)? },
         Kind::Halt => Order::Halt { round: step.next() },

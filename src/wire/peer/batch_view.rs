@@ -100,7 +100,7 @@ pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, Wire
         in_force: version(schema::PeerBatch::VT_IN_FORCE)?,
     };
     let users_version = batch.u64(schema::PeerBatch::VT_USERS)?;
-    let offsets = batch.required::<{ size_of::<u32>() }>(schema::PeerBatch::VT_MESSAGES)?;
+    let offsets = batch.required_vector::<{ size_of::<u32>() }>(schema::PeerBatch::VT_MESSAGES)?;
     let clocks = batch.vector(schema::PeerBatch::VT_CLOCKS)?.unwrap_or_default();
     if offsets.is_empty() {
         return Ok(PeerBatchView { packed, tables: None, versions, users_version, clocks });

@@ -5,9 +5,9 @@ use crate::WireError;
 use crate::flat::{Field, append_flat};
 use crate::frame::{FrameEncoder, FrameKind};
 use crate::generated::peer as schema;
-use crate::tests::{APPEND_HEAD, encoded, sample_bodies, sole_frame};
+use crate::tests::{APPEND_HEAD, encode_aligned, sample_bodies, sole_frame};
 
-fn entry(payload: &[u8]) -> PeerEntry<'_> {
+fn sample_entry(payload: &[u8]) -> PeerEntry<'_> {
     PeerEntry { term: Term(2), timestamp: 3, kind: 0, payload }
 }
 
@@ -20,7 +20,7 @@ fn every_message_arrives_as_it_was_sent() {
             builder.push(GroupId(group), Term(round), body);
         }
         assert_eq!(builder.len(), sample_bodies().len());
-        let buffer = encoded(|out| builder.finish(out));
+        let buffer = encode_aligned(|out| builder.finish(out));
         assert!(builder.is_empty());
         let batch = parse_peer_batch(&sole_frame(&buffer)).expect("a batch");
         assert_eq!(batch.len(), sample_bodies().len());
@@ -59,7 +59,7 @@ fn entries_arrive_as_they_were_sent() {
         for append in &appends {
             builder.push_append(GroupId(1), Term(9), APPEND_HEAD, append.iter().map(entry));
         }
-        let buffer = encoded(|out| builder.finish(out));
+        let buffer = encode_aligned(|out| builder.finish(out));
         let batch = parse_peer_batch(&sole_frame(&buffer)).expect("a batch");
         assert_eq!(batch.len(), appends.len());
         for (message, sent) in batch.messages().zip(&appends) {
@@ -74,13 +74,13 @@ fn entries_arrive_as_they_were_sent() {
             assert_eq!(entries.len(), sent.len());
             assert!(entries.eq(sent.iter().map(entry)));
         }
-        assert_eq!(encoded(|out| builder.finish(out)), buffer);
+        assert_eq!(encode_aligned(|out| builder.finish(out)), buffer);
     }
 }
 
 #[test]
 fn an_empty_batch_writes_no_frame() {
-    assert!(encoded(|out| PeerBatchBuilder::new().finish(out)).is_empty());
+    assert!(encode_aligned(|out| PeerBatchBuilder::new().finish(out)).is_empty());
 }
 
 /// The verifier's limits must accept a valid batch with thousands of small messages and entries.
@@ -92,13 +92,13 @@ fn many_small_messages_and_entries_pass() {
         let response =
             PeerBody::AppendResponse { match_index: Index(1), provisional: false, partial: false };
         builder.push(GroupId(0), Term(0), &response);
-        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, [entry(b""); 4].into_iter());
+        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, [sample_entry(b""); 4].into_iter());
     }
-    let buffer = encoded(|out| builder.finish(out));
+    let buffer = encode_aligned(|out| builder.finish(out));
     assert_eq!(parse_peer_batch(&sole_frame(&buffer)).expect("a batch").len(), 60_000);
     let nothing = PeerEntry { term: Term(0), timestamp: 0, kind: 0, payload: &[] };
     builder.push_append(GroupId(0), Term(0), APPEND_HEAD, std::iter::repeat_n(nothing, 100_000));
-    let buffer = encoded(|out| builder.finish(out));
+    let buffer = encode_aligned(|out| builder.finish(out));
     assert!(parse_peer_batch(&sole_frame(&buffer)).is_ok());
 }
 
@@ -108,15 +108,20 @@ fn a_batch_filled_to_the_limit_is_accepted() {
     let largest = vec![7; ENTRY_BYTES_MAX + CLIENT_FRAME_BODY_MAX];
     let mut count = 0;
     while builder.fits(1, largest.len()) {
-        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, std::iter::once(entry(&largest)));
+        builder.push_append(
+            GroupId(1),
+            Term(1),
+            APPEND_HEAD,
+            std::iter::once(sample_entry(&largest)),
+        );
         count += 1;
     }
     assert_eq!(count, 3);
     while builder.fits(1, 0) {
-        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, std::iter::once(entry(b"")));
+        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, std::iter::once(sample_entry(b"")));
     }
     let estimate = builder.len_bytes();
-    let buffer = encoded(|out| builder.finish(out));
+    let buffer = encode_aligned(|out| builder.finish(out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= estimate, "{} > {estimate}", frame.body.len());
     assert!(frame.body.len() > PEER_FRAME_BODY_MAX - 1_000);
@@ -140,7 +145,7 @@ fn shared_payload_batch(proposals: usize, payload: &[u8]) -> sunstar_base::Align
     let messages = Some(body.create_vector(&messages));
     let args = schema::PeerBatchArgs { messages, ..Default::default() };
     let root = schema::PeerBatch::create(body, &args);
-    encoded(|out| encoder.finish(FrameKind::PeerBatch, root, out))
+    encode_aligned(|out| encoder.finish(FrameKind::PeerBatch, root, out))
 }
 
 #[test]
@@ -166,7 +171,7 @@ fn entries_that_do_not_add_up_are_refused() {
             Field::structs(&entries),
             Field::bytes(payloads),
         ];
-        let frame = encoded(|out| append_flat(FrameKind::PeerBatch, &fields, out));
+        let frame = encode_aligned(|out| append_flat(FrameKind::PeerBatch, &fields, out));
         parse_peer_batch(&sole_frame(&frame)).err()
     };
     assert_eq!(refusal(&[1, 0, 2], &[2, 0, 1], b"abc"), None);
@@ -187,7 +192,7 @@ fn a_message_of_a_newer_kind_is_passed_on_as_unknown() {
     let messages = Some(body.create_vector(&messages));
     let args = schema::PeerBatchArgs { messages, ..Default::default() };
     let root = schema::PeerBatch::create(body, &args);
-    let buffer = encoded(|out| encoder.finish(FrameKind::PeerBatch, root, out));
+    let buffer = encode_aligned(|out| encoder.finish(FrameKind::PeerBatch, root, out));
     let message = parse_peer_batch(&sole_frame(&buffer)).expect("a batch").messages().next();
     let message = message.expect("one message");
     assert!(matches!(message.body, PeerBody::Unknown { kind: 99 }), "{message:?}");

@@ -15,7 +15,7 @@ fn sample_node(id: u64) -> Node {
     Node { id: NodeId(id), client_address, peer_address }
 }
 
-fn group(id: u32) -> Group {
+fn sample_group(id: u32) -> Group {
     let (members, preferred_leader) = ([1, 2].map(NodeId).to_vec(), NodeId(2));
     // Odd-numbered groups get initial members that differ from their current members.
     let founders = if id.is_multiple_of(2) { members.clone() } else { vec![] };
@@ -29,8 +29,8 @@ fn sample_map() -> Map {
     Map {
         epoch: 7,
         nodes: vec![sample_node(1), sample_node(2)],
-        meta: group(0),
-        groups: vec![group(1), group(4)],
+        meta: sample_group(0),
+        groups: vec![sample_group(1), sample_group(4)],
         ranges: vec![run(0, 99, 4), run(100, SLOT_COUNT - 1, 1)],
         draining: vec![NodeId(2)],
         leaving: vec![GroupId(4)],
@@ -51,8 +51,11 @@ fn sample_change() -> Change {
         reason: Reason::Leave { groups: vec![GroupId(4)] },
         ranges: sample_map().ranges,
         nodes: ListDiff { new: vec![NodeId(2)], old_items: vec![sample_node(1), sample_node(3)] },
-        groups: ListDiff { new: vec![GroupId(4)], old_items: vec![group(1), group(2)] },
-        old_meta_group: Some(group(0)),
+        groups: ListDiff {
+            new: vec![GroupId(4)],
+            old_items: vec![sample_group(1), sample_group(2)],
+        },
+        old_meta_group: Some(sample_group(0)),
         drain_diff: vec![NodeId(1)],
         toggled_leaving: vec![GroupId(1)],
     }
@@ -74,7 +77,7 @@ fn empty_change() -> Change {
     }
 }
 
-fn master() -> Master {
+fn sample_master() -> Master {
     Master {
         map: sample_map(),
         history: vec![empty_change(), sample_change()],
@@ -175,8 +178,11 @@ fn sample_commands() -> Vec<Command> {
 fn values_round_trip_at_any_alignment() {
     let shifted = |bytes: Vec<u8>| [&[0][..], &bytes].concat();
     assert_eq!(decode_map_parts(&encode_map_parts(&sample_map())), Ok(sample_map()));
-    assert_eq!(decode_master_parts(&master_bytes(&master())), Ok(master()));
-    assert_eq!(decode_master_parts(&shifted(master_bytes(&master()))[1..]), Ok(master()));
+    assert_eq!(decode_master_parts(&master_bytes(&sample_master())), Ok(sample_master()));
+    assert_eq!(
+        decode_master_parts(&shifted(master_bytes(&sample_master()))[1..]),
+        Ok(sample_master())
+    );
     for command in sample_commands() {
         assert_eq!(round_trip(&command), Ok(command));
     }
@@ -217,10 +223,10 @@ fn exceeded_limits_are_named_in_the_error() {
     assert_eq!(decoded, Err(MapBytesError::Wire(WireError::LongAddress { length: 263 })));
     let crowded = Map { nodes: vec![sample_node(1); 257], ..sample_map() };
     assert_eq!(decode_map_parts(&encode_map_parts(&crowded)), Err(too_many("nodes", 257, 256)));
-    let split = Map { groups: vec![group(1); 16_385], ..sample_map() };
+    let split = Map { groups: vec![sample_group(1); 16_385], ..sample_map() };
     let decoded = decode_map_parts(&encode_map_parts(&split));
     assert_eq!(decoded, Err(too_many("groups", 16_385, 16_384)));
-    let old = Master { history: vec![empty_change(); 4_097], ..master() };
+    let old = Master { history: vec![empty_change(); 4_097], ..sample_master() };
     assert_eq!(decode_master_parts(&master_bytes(&old)), Err(too_many("epochs", 4_097, 4_096)));
 }
 
@@ -244,11 +250,11 @@ fn unknown_values_are_named_in_the_error() {
 
 #[test]
 fn a_truncated_state_does_not_decode_as_the_original() {
-    let bytes = master_bytes(&master());
+    let bytes = master_bytes(&sample_master());
     // Skip the last eight bytes, which may be padding.
     for length in 0..bytes.len() - 8 {
         let read = decode_master_parts(&bytes[..length]);
-        assert!(read != Ok(master()), "{length} of {} bytes", bytes.len());
+        assert!(read != Ok(sample_master()), "{length} of {} bytes", bytes.len());
     }
     assert!(decode_map_parts(&[]).is_err() && decode_command(&[]).is_err());
 }
@@ -257,8 +263,8 @@ fn a_truncated_state_does_not_decode_as_the_original() {
 #[test]
 fn many_epochs_are_read() {
     let change = Change { ranges: vec![sample_map().ranges[0]; 8_192], ..sample_change() };
-    let scattered = Master { history: vec![change; 32], ..master() };
+    let scattered = Master { history: vec![change; 32], ..sample_master() };
     assert_eq!(decode_master_parts(&master_bytes(&scattered)), Ok(scattered));
-    let many = Master { history: vec![empty_change(); 4_095], ..master() };
+    let many = Master { history: vec![empty_change(); 4_095], ..sample_master() };
     assert_eq!(decode_master_parts(&master_bytes(&many)), Ok(many));
 }

@@ -8,14 +8,14 @@ use crate::support::{ONE, connect, testbed};
 /// Two strings, a short list and one that takes several calls.
 fn file() -> Vec<u8> {
     let mut file = Writer::new(Vec::new());
-    file.string(b"string", b"new", None).expect("room");
+    file.write_string(b"string", b"new", None).expect("room");
     for (key, size) in [("short", 1), ("long", 300 << 10)] {
         let mut list = Collection::new(Type::List);
         list.push(b"", &vec![7; size]);
         file.write_collection(key.as_bytes(), &list, None).expect("room");
     }
     file.select_database(1);
-    file.string(b"elsewhere", b"new", None).expect("room");
+    file.write_string(b"elsewhere", b"new", None).expect("room");
     file.finish().expect("room")
 }
 

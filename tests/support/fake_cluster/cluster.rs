@@ -11,10 +11,10 @@ use sunstar_base::{
 };
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{
-    Answer, EXPECT_ABSENT, Operation, OperationKind, Outcome as Fate, ReplyBuilder, ReplyHead,
+    Answer, FLAG_EXPECT_ABSENT, Operation, OperationKind, Outcome as Fate, ReplyBuilder, ReplyHead,
     Request, Status, WriteBatch, parse_request,
 };
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan_frame};
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 use sunstar_wire::resp::{Protocol, Writer};
@@ -200,8 +200,8 @@ impl FakeCluster {
         state.input.extend_from_slice(bytes);
         let mut input = std::mem::take(&mut state.input);
         let mut taken = 0;
-        while let Scanned::Frame(frame) =
-            scan(&input[taken..], CLIENT_FRAME_BODY_MAX).expect("the client's frames are sound")
+        while let Scanned::Frame(frame) = scan_frame(&input[taken..], CLIENT_FRAME_BODY_MAX)
+            .expect("the client's frames are sound")
         {
             taken += frame.bytes.len();
             self.handle(connection, &frame, &mut out);
@@ -495,7 +495,7 @@ impl FakeCluster {
         if let Some(named) = self.elsewhere(group, operation.key) {
             return (Status::WrongSlot, named);
         }
-        let absent = operation.flags & EXPECT_ABSENT != 0;
+        let absent = operation.flags & FLAG_EXPECT_ABSENT != 0;
         let expected = (!absent).then_some(operation.expected);
         let holds = self.store.get(operation.key).map(Vec::as_slice) == expected;
         match operation.kind {

@@ -42,7 +42,7 @@ fn gateway(first_password: Option<Digest>) -> Gateway {
         client_address: "n1:1".to_owned(),
         listeners: vec![([127, 0, 0, 1], 1).into()],
         proxies: true,
-        timeout: Micros(1_000_000),
+        command_timeout: Micros(1_000_000),
         seed: 1,
         started_at: Time(0),
         wall_offset: 0,

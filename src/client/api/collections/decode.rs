@@ -22,7 +22,11 @@ impl Decode for i64 {
 impl Decode for u64 {
     fn decode(reply: Reply) -> Option<Self> {
         // Also accept a decimal string, because scan cursors are sent as strings.
-        if let Reply::Integer(number) = reply { number.try_into().ok() } else { parse(reply) }
+        if let Reply::Integer(number) = reply {
+            number.try_into().ok()
+        } else {
+            parse_text_reply(reply)
+        }
     }
 }
 
@@ -34,7 +38,7 @@ impl Decode for bool {
 
 impl Decode for f64 {
     fn decode(reply: Reply) -> Option<Self> {
-        parse(reply)
+        parse_text_reply(reply)
     }
 }
 
@@ -92,6 +96,6 @@ pub(super) fn fixed_array<const N: usize>(reply: Reply) -> Option<[Reply; N]> {
     if let Reply::Array(values) = reply { values.try_into().ok() } else { None }
 }
 
-fn parse<T: std::str::FromStr>(reply: Reply) -> Option<T> {
+fn parse_text_reply<T: std::str::FromStr>(reply: Reply) -> Option<T> {
     String::from_utf8(Vec::decode(reply)?).ok()?.parse().ok()
 }

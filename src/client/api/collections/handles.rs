@@ -4,7 +4,7 @@ use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
 use super::decode::{Decode, decode_pair_page, decode_pop_reply};
-use super::request::{Request, read_request, write};
+use super::request::{Request, read_request, write_request};
 use crate::api::reply::Reply;
 
 /// A field of a hash with its value.
@@ -41,7 +41,7 @@ impl<'a> Hash<'a> {
         self,
         fields: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
     ) -> Request<'a, u64> {
-        let request = write("HSET", self.0);
+        let request = write_request("HSET", self.0);
         fields.into_iter().fold(request, |request, (field, value)| request.arg(field).arg(value))
     }
 
@@ -51,17 +51,17 @@ impl<'a> Hash<'a> {
         field: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Request<'a, bool> {
-        write("HSETNX", self.0).arg(field).arg(value)
+        write_request("HSETNX", self.0).arg(field).arg(value)
     }
 
     /// Adds to an integer field, and returns the sum (`HINCRBY`).
     pub fn increment(self, field: impl AsRef<[u8]>, delta: i64) -> Request<'a, i64> {
-        write("HINCRBY", self.0).arg(field).number(delta)
+        write_request("HINCRBY", self.0).arg(field).number_arg(delta)
     }
 
     /// Removes fields, and returns how many existed (`HDEL`).
     pub fn remove(self, fields: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("HDEL", self.0).args(fields)
+        write_request("HDEL", self.0).args(fields)
     }
 
     /// The value of a field (`HGET`).
@@ -109,24 +109,24 @@ impl<'a> List<'a> {
         end: End,
         elements: impl IntoIterator<Item: AsRef<[u8]>>,
     ) -> Request<'a, u64> {
-        write(end.keyword("LPUSH", "RPUSH"), self.0).args(elements)
+        write_request(end.keyword("LPUSH", "RPUSH"), self.0).args(elements)
     }
 
     /// Pops up to `count` elements (`LPOP`, `RPOP`).
     pub fn pop(self, end: End, count: u32) -> Request<'a, Vec<Vec<u8>>> {
-        write(end.keyword("LPOP", "RPOP"), self.0).number(count)
+        write_request(end.keyword("LPOP", "RPOP"), self.0).number_arg(count)
     }
 
     /// Pops an element, waiting up to `timeout` for one (`BLPOP`, `BRPOP`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Vec<u8>>> {
         let name = end.keyword("BLPOP", "BRPOP");
-        write(name, self.0).timeout_arg(timeout).with_decoder(decode_pop_reply)
+        write_request(name, self.0).timeout_arg(timeout).with_decoder(decode_pop_reply)
     }
 
     /// Moves an element to a list of the same slot, and returns it (`LMOVE`).
     pub fn move_to(self, from: End, target: Self, to: End) -> Request<'a, Option<Vec<u8>>> {
         let ends = [from, to].map(|end| end.keyword("LEFT", "RIGHT"));
-        write("LMOVE", self.0).arg(target.0).args(ends)
+        write_request("LMOVE", self.0).arg(target.0).args(ends)
     }
 
     /// Moves an element to a list in the same slot, waiting up to `timeout` for one (`BLMOVE`).
@@ -138,27 +138,27 @@ impl<'a> List<'a> {
         timeout: Duration,
     ) -> Request<'a, Option<Vec<u8>>> {
         let ends = [from, to].map(|end| end.keyword("LEFT", "RIGHT"));
-        write("BLMOVE", self.0).arg(target.0).args(ends).timeout_arg(timeout)
+        write_request("BLMOVE", self.0).arg(target.0).args(ends).timeout_arg(timeout)
     }
 
     /// Replaces an element; fails if there is none (`LSET`).
     pub fn set(self, index: i64, element: impl AsRef<[u8]>) -> Request<'a, ()> {
-        write("LSET", self.0).number(index).arg(element)
+        write_request("LSET", self.0).number_arg(index).arg(element)
     }
 
     /// Removes the first `count` equal elements, the last if negative, all if 0, and returns how many (`LREM`).
     pub fn remove(self, element: impl AsRef<[u8]>, count: i64) -> Request<'a, u64> {
-        write("LREM", self.0).number(count).arg(element)
+        write_request("LREM", self.0).number_arg(count).arg(element)
     }
 
     /// Keeps only the elements from `start` to `stop`, inclusive (`LTRIM`).
     pub fn trim(self, start: i64, stop: i64) -> Request<'a, ()> {
-        write("LTRIM", self.0).number(start).number(stop)
+        write_request("LTRIM", self.0).number_arg(start).number_arg(stop)
     }
 
     /// The element at an index (`LINDEX`).
     pub fn get(self, index: i64) -> Request<'a, Option<Vec<u8>>> {
-        read_request("LINDEX", self.0).number(index)
+        read_request("LINDEX", self.0).number_arg(index)
     }
 
     /// The index of the first equal element (`LPOS`).
@@ -168,7 +168,7 @@ impl<'a> List<'a> {
 
     /// The elements from `start` to `stop`, inclusive (`LRANGE`).
     pub fn range(self, start: i64, stop: i64) -> Request<'a, Vec<Vec<u8>>> {
-        read_request("LRANGE", self.0).number(start).number(stop)
+        read_request("LRANGE", self.0).number_arg(start).number_arg(stop)
     }
 
     /// The number of elements (`LLEN`).
@@ -184,22 +184,22 @@ pub struct Set<'a>(pub &'a [u8]);
 impl<'a> Set<'a> {
     /// Adds members, and returns how many are new (`SADD`).
     pub fn insert(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("SADD", self.0).args(members)
+        write_request("SADD", self.0).args(members)
     }
 
     /// Removes members, and returns how many existed (`SREM`).
     pub fn remove(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("SREM", self.0).args(members)
+        write_request("SREM", self.0).args(members)
     }
 
     /// Pops up to `count` random members (`SPOP`).
     pub fn pop(self, count: u32) -> Request<'a, Vec<Vec<u8>>> {
-        write("SPOP", self.0).number(count)
+        write_request("SPOP", self.0).number_arg(count)
     }
 
     /// Moves a member to another set, and returns whether it existed (`SMOVE`).
     pub fn move_to(self, target: Self, member: impl AsRef<[u8]>) -> Request<'a, bool> {
-        write("SMOVE", self.0).arg(target.0).arg(member)
+        write_request("SMOVE", self.0).arg(target.0).arg(member)
     }
 
     /// Whether a member exists (`SISMEMBER`).
@@ -248,35 +248,35 @@ impl<'a> SortedSet<'a> {
         self,
         members: impl IntoIterator<Item = (impl AsRef<[u8]>, f64)>,
     ) -> Request<'a, u64> {
-        members.into_iter().fold(write("ZADD", self.0), |request, (member, score)| {
-            request.number(score).arg(member)
+        members.into_iter().fold(write_request("ZADD", self.0), |request, (member, score)| {
+            request.number_arg(score).arg(member)
         })
     }
 
     /// Adds to a score, and returns the sum (`ZINCRBY`).
     pub fn increment(self, member: impl AsRef<[u8]>, delta: f64) -> Request<'a, f64> {
-        write("ZINCRBY", self.0).number(delta).arg(member)
+        write_request("ZINCRBY", self.0).number_arg(delta).arg(member)
     }
 
     /// Removes members, and returns how many existed (`ZREM`).
     pub fn remove(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("ZREM", self.0).args(members)
+        write_request("ZREM", self.0).args(members)
     }
 
     /// Removes the members with these scores, and returns how many (`ZREMRANGEBYSCORE`).
     pub fn remove_by_score(self, scores: impl RangeBounds<f64>) -> Request<'a, u64> {
-        write("ZREMRANGEBYSCORE", self.0).args(score_bounds(&scores))
+        write_request("ZREMRANGEBYSCORE", self.0).args(score_bounds(&scores))
     }
 
     /// Pops up to `count` members (`ZPOPMIN`, `ZPOPMAX`).
     pub fn pop(self, end: End, count: u32) -> Request<'a, Vec<Scored>> {
-        write(end.keyword("ZPOPMIN", "ZPOPMAX"), self.0).number(count)
+        write_request(end.keyword("ZPOPMIN", "ZPOPMAX"), self.0).number_arg(count)
     }
 
     /// Pops a member, waiting up to `timeout` for one (`BZPOPMIN`, `BZPOPMAX`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Scored>> {
         let name = end.keyword("BZPOPMIN", "BZPOPMAX");
-        write(name, self.0).timeout_arg(timeout).with_decoder(decode_pop_reply)
+        write_request(name, self.0).timeout_arg(timeout).with_decoder(decode_pop_reply)
     }
 
     /// The score of a member (`ZSCORE`).
@@ -292,7 +292,7 @@ impl<'a> SortedSet<'a> {
     /// The members from index `start` to `stop`, inclusive, counted from `end`; -1 is the last (`ZRANGE`, `ZREVRANGE`).
     pub fn range(self, end: End, start: i64, stop: i64) -> Request<'a, Vec<Scored>> {
         let name = end.keyword("ZRANGE", "ZREVRANGE");
-        read_request(name, self.0).number(start).number(stop).arg("WITHSCORES")
+        read_request(name, self.0).number_arg(start).number_arg(stop).arg("WITHSCORES")
     }
 
     /// The first `count` members with these scores (`ZRANGEBYSCORE`).
@@ -304,7 +304,7 @@ impl<'a> SortedSet<'a> {
         read_request("ZRANGEBYSCORE", self.0)
             .args(score_bounds(&scores))
             .args(["WITHSCORES", "LIMIT", "0"])
-            .number(count)
+            .number_arg(count)
     }
 
     /// The number of members with these scores (`ZCOUNT`).
@@ -333,8 +333,8 @@ impl<'a> Geo<'a> {
         self,
         members: impl IntoIterator<Item = (impl AsRef<[u8]>, Position)>,
     ) -> Request<'a, u64> {
-        members.into_iter().fold(write("GEOADD", self.0), |request, (member, at)| {
-            request.number(at.longitude).number(at.latitude).arg(member)
+        members.into_iter().fold(write_request("GEOADD", self.0), |request, (member, at)| {
+            request.number_arg(at.longitude).number_arg(at.latitude).arg(member)
         })
     }
 
@@ -358,11 +358,11 @@ impl<'a> Geo<'a> {
     /// The nearest `count` members within `radius`, with their distances (`GEORADIUS_RO`).
     pub fn nearest(self, centre: Position, radius: f64, count: u32) -> Request<'a, Vec<Scored>> {
         read_request("GEORADIUS_RO", self.0)
-            .number(centre.longitude)
-            .number(centre.latitude)
-            .number(radius)
+            .number_arg(centre.longitude)
+            .number_arg(centre.latitude)
+            .number_arg(radius)
             .args(["M", "WITHDIST", "COUNT"])
-            .number(count)
+            .number_arg(count)
     }
 }
 
@@ -373,12 +373,12 @@ pub struct HyperLogLog<'a>(pub &'a [u8]);
 impl<'a> HyperLogLog<'a> {
     /// Adds elements, and returns whether the estimate may have changed (`PFADD`).
     pub fn insert(self, elements: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, bool> {
-        write("PFADD", self.0).args(elements)
+        write_request("PFADD", self.0).args(elements)
     }
 
     /// Merges `others`, which must be in the same slot, into this key (`PFMERGE`).
     pub fn merge(self, others: &[Self]) -> Request<'a, ()> {
-        write("PFMERGE", self.0).args(others.iter().map(|other| other.0))
+        write_request("PFMERGE", self.0).args(others.iter().map(|other| other.0))
     }
 
     /// Returns the estimated number of distinct elements (`PFCOUNT`).
@@ -411,5 +411,5 @@ fn score_bounds(scores: &impl RangeBounds<f64>) -> [String; 2] {
 }
 
 fn scan<'a, T: Decode>(name: &str, key: &'a [u8], cursor: u64, count: u32) -> Request<'a, T> {
-    read_request(name, key).number(cursor).arg("COUNT").number(count)
+    read_request(name, key).number_arg(cursor).arg("COUNT").number_arg(count)
 }

@@ -44,7 +44,7 @@ pub enum RequestError {
 }
 
 /// Builds a write request whose first argument is `key`.
-pub(super) fn write<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
+pub(super) fn write_request<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
     request_from_words([name], key).arg(key)
 }
 
@@ -59,7 +59,7 @@ pub(super) fn request_from_words<'a, T: Decode, const N: usize>(
 
 /// Builds a read-only request whose first argument is `key`.
 pub(super) fn read_request<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
-    write(name, key).read_only()
+    write_request(name, key).read_only()
 }
 
 impl<'a> Request<'a, Option<Vec<u8>>> {
@@ -129,19 +129,19 @@ impl<T> Request<'_, T> {
         arguments.into_iter().fold(self, Self::arg)
     }
 
-    pub(super) fn number(self, argument: impl Display) -> Self {
+    pub(super) fn number_arg(self, argument: impl Display) -> Self {
         self.arg(argument.to_string())
     }
 
     pub(super) fn timeout_arg(self, timeout: Duration) -> Self {
         // Clamp the timeout, because a server treats zero as unlimited and rejects a deadline that overflows.
-        self.number(timeout.as_secs_f64().clamp(0.001, 1e9)).with_timeout(timeout)
+        self.number_arg(timeout.as_secs_f64().clamp(0.001, 1e9)).with_timeout(timeout)
     }
 
     /// Appends the `BLOCK` option of a stream read, and makes the request wait up to `timeout`.
     pub(super) fn block_option(self, timeout: Duration) -> Self {
         self.arg("BLOCK")
-            .number(timeout.as_millis().clamp(1, 1_000_000_000_000))
+            .number_arg(timeout.as_millis().clamp(1, 1_000_000_000_000))
             .with_timeout(timeout)
     }
 

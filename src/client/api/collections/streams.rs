@@ -4,7 +4,7 @@ use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
 use super::decode::Decode;
-use super::request::{Request, read_request, request_from_words, write};
+use super::request::{Request, read_request, request_from_words, write_request};
 use super::stream_values::{Claimed, Entry, EntryId, GroupInfo, Pending};
 use crate::api::reply::Reply;
 
@@ -32,18 +32,18 @@ impl<'a> Stream<'a> {
         self,
         fields: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
     ) -> Request<'a, EntryId> {
-        let request = write("XADD", self.0).arg("*");
+        let request = write_request("XADD", self.0).arg("*");
         fields.into_iter().fold(request, |request, (field, value)| request.arg(field).arg(value))
     }
 
     /// Removes entries, and returns how many existed (`XDEL`).
     pub fn remove(self, ids: impl IntoIterator<Item = EntryId>) -> Request<'a, u64> {
-        ids.into_iter().fold(write("XDEL", self.0), Request::number)
+        ids.into_iter().fold(write_request("XDEL", self.0), Request::number_arg)
     }
 
     /// Keeps the newest `length` entries, and returns how many it removed (`XTRIM`).
     pub fn trim(self, length: u64) -> Request<'a, u64> {
-        write("XTRIM", self.0).arg("MAXLEN").number(length)
+        write_request("XTRIM", self.0).arg("MAXLEN").number_arg(length)
     }
 
     /// Removes the entries that all groups have read and acknowledged, and returns how many (`XTRIM … ACKED`).
@@ -53,7 +53,7 @@ impl<'a> Stream<'a> {
 
     /// The first `count` entries in a range of IDs (`XRANGE`).
     pub fn range(self, ids: impl RangeBounds<EntryId>, count: u32) -> Request<'a, Vec<Entry>> {
-        read_request("XRANGE", self.0).args(id_bounds(&ids)).arg("COUNT").number(count)
+        read_request("XRANGE", self.0).args(id_bounds(&ids)).arg("COUNT").number_arg(count)
     }
 
     /// Up to `count` entries after an ID, or all if 0, waiting up to `timeout` for the first (`XREAD`).
@@ -64,7 +64,7 @@ impl<'a> Stream<'a> {
         timeout: Duration,
     ) -> Request<'a, Vec<Entry>> {
         with_stream_args(request_from_words(["XREAD"], self.0).block_option(timeout), self.0, count)
-            .number(after)
+            .number_arg(after)
     }
 
     /// The number of entries (`XLEN`).
@@ -102,18 +102,22 @@ impl<'a> ConsumerGroup<'a> {
 
     /// Marks entries as done, and returns how many were pending (`XACK`).
     pub fn acknowledge(self, ids: impl IntoIterator<Item = EntryId>) -> Request<'a, u64> {
-        ids.into_iter().fold(write("XACK", self.key).arg(self.name), Request::number)
+        ids.into_iter().fold(write_request("XACK", self.key).arg(self.name), Request::number_arg)
     }
 
     /// Lets any consumer claim pending entries at once, and returns how many (`XNACK … FAIL`).
     pub fn release(self, ids: impl IntoIterator<Item = EntryId>) -> Request<'a, u64> {
         let ids: Vec<_> = ids.into_iter().map(|id| id.to_string()).collect();
-        write("XNACK", self.key).arg(self.name).args(["FAIL", "IDS"]).number(ids.len()).args(ids)
+        write_request("XNACK", self.key)
+            .arg(self.name)
+            .args(["FAIL", "IDS"])
+            .number_arg(ids.len())
+            .args(ids)
     }
 
     /// The first `count` pending entries in a range of IDs (`XPENDING`).
     pub fn pending(self, ids: impl RangeBounds<EntryId>, count: u32) -> Request<'a, Vec<Pending>> {
-        read_request("XPENDING", self.key).arg(self.name).args(id_bounds(&ids)).number(count)
+        read_request("XPENDING", self.key).arg(self.name).args(id_bounds(&ids)).number_arg(count)
     }
 
     /// Returns a handle to a consumer in this group.
@@ -139,7 +143,7 @@ impl<'a> Consumer<'a> {
 
     /// Redelivers this consumer's pending entries after an ID: up to `count`, or all if 0 (`XREADGROUP`).
     pub fn read_pending(self, after: EntryId, count: u32) -> Request<'a, Vec<Entry>> {
-        with_stream_args(self.xreadgroup(), self.group.key, count).number(after)
+        with_stream_args(self.xreadgroup(), self.group.key, count).number_arg(after)
     }
 
     /// Claims the given pending entries if they have been idle for at least `idle` (`XCLAIM`).
@@ -148,12 +152,12 @@ impl<'a> Consumer<'a> {
         idle: Duration,
         ids: impl IntoIterator<Item = EntryId>,
     ) -> Request<'a, Vec<Entry>> {
-        ids.into_iter().fold(self.claim_request("XCLAIM", idle), Request::number)
+        ids.into_iter().fold(self.claim_request("XCLAIM", idle), Request::number_arg)
     }
 
     /// Claims up to `count` pending entries, starting at `from`, that were idle for at least `idle` (`XAUTOCLAIM`).
     pub fn claim_idle(self, idle: Duration, from: EntryId, count: u32) -> Request<'a, Claimed> {
-        self.claim_request("XAUTOCLAIM", idle).number(from).arg("COUNT").number(count)
+        self.claim_request("XAUTOCLAIM", idle).number_arg(from).arg("COUNT").number_arg(count)
     }
 
     /// Removes the consumer, and returns how many entries thereby stop being pending (`XGROUP DELCONSUMER`).
@@ -168,7 +172,7 @@ impl<'a> Consumer<'a> {
 
     fn claim_request<T: Decode>(self, name: &str, idle: Duration) -> Request<'a, T> {
         let millis = i64::try_from(idle.as_millis()).unwrap_or(i64::MAX);
-        write(name, self.group.key).args([self.group.name, self.name]).number(millis)
+        write_request(name, self.group.key).args([self.group.name, self.name]).number_arg(millis)
     }
 }
 
@@ -182,7 +186,7 @@ fn with_stream_args<'a>(
         Reply::Map(mut streams) => Vec::decode(streams.pop()?.1),
         other => Vec::decode(other),
     };
-    request.arg("COUNT").number(count).arg("STREAMS").arg(key).with_decoder(decode)
+    request.arg("COUNT").number_arg(count).arg("STREAMS").arg(key).with_decoder(decode)
 }
 
 fn id_bounds(ids: &impl RangeBounds<EntryId>) -> [String; 2] {

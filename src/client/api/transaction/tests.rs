@@ -31,7 +31,7 @@ fn expect_calls(exchange: &mut impl Exchange, script: &[(&str, CannedReply)]) {
 }
 
 /// Reads the absent key `a`, and commits a write of `key`.
-fn commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]) -> TxnResult {
+fn read_and_commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]) -> TxnResult {
     let mut attempt = Attempt::default();
     let (absent, mark) = (Ok("*1\r\n_\r\n"), Ok("*1\r\n$3\r\n7.0\r\n"));
     let mut read = WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
@@ -45,15 +45,21 @@ fn commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]) -> TxnR
 #[test]
 fn unwatch_is_sent_only_if_exec_definitely_did_not_run() {
     let release = ("UNWATCH", Ok("+OK\r\n"));
-    assert_eq!(commit("a", false, &[release]), Ok(Vec::new()));
-    assert_eq!(commit("a", true, &[("EXEC", Ok("_\r\n"))]), Err(TransactionError::Contended));
+    assert_eq!(read_and_commit("a", false, &[release]), Ok(Vec::new()));
+    assert_eq!(
+        read_and_commit("a", true, &[("EXEC", Ok("_\r\n"))]),
+        Err(TransactionError::Contended)
+    );
     for (key, name) in [("a", "EXEC"), ("b", "CROSS")] {
         let rejected = [(name, Err(MEMORY_FULL)), release];
-        assert_eq!(commit(key, true, &rejected), Err(MEMORY_FULL.into()));
-        assert_eq!(commit(key, true, &[(name, Err(UNKNOWN_OUTCOME))]), Err(UNKNOWN_OUTCOME.into()));
+        assert_eq!(read_and_commit(key, true, &rejected), Err(MEMORY_FULL.into()));
+        assert_eq!(
+            read_and_commit(key, true, &[(name, Err(UNKNOWN_OUTCOME))]),
+            Err(UNKNOWN_OUTCOME.into())
+        );
     }
     let old = [("CROSS", Ok("-ERR unknown command 'CROSS'\r\n")), release];
-    assert_eq!(commit("b", true, &old), Err(TransactionError::ClusterTooOld));
+    assert_eq!(read_and_commit("b", true, &old), Err(TransactionError::ClusterTooOld));
 }
 
 #[test]

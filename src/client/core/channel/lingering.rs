@@ -78,5 +78,9 @@ fn is_in_grace_period(command: &Fields<'_>, caller: &Caller, shared: &Shared) ->
         let seconds = str::from_utf8(timeout).ok()?.split('.').next()?.parse::<u32>().ok()?;
         Some(Micros::from_secs(seconds.into()))
     };
-    shared.blocked.grace_period.or_else(own).is_some_and(|span| shared.now < caller.deadline + span)
+    shared
+        .blocked_calls
+        .grace_period
+        .or_else(own)
+        .is_some_and(|span| shared.now < caller.deadline + span)
 }

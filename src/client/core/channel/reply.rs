@@ -172,7 +172,12 @@ impl Channel {
         let (source, reason) = (self.own_index, status_to_rejection(refusal.head.outcome));
         for command in shared.unrouted_commands.split_off(first) {
             if let Some(target) = refusal.redirect_for(command.slot()) {
-                shared.redirected.push(Misrouted { command, source, target, lock: Vec::new() });
+                shared.redirected_commands.push(Misrouted {
+                    command,
+                    source,
+                    target,
+                    blocking_lock: Vec::new(),
+                });
                 continue;
             }
             for caller in command.callers() {

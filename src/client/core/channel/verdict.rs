@@ -97,7 +97,12 @@ impl NoEffectProof {
     ) {
         match self.redirect_to {
             Some(target) => {
-                shared.redirected.push(Misrouted { command, source, target, lock: value.to_vec() });
+                shared.redirected_commands.push(Misrouted {
+                    command,
+                    source,
+                    target,
+                    blocking_lock: value.to_vec(),
+                });
             }
             None => shared.unrouted_commands.push(command),
         }

@@ -91,12 +91,12 @@ impl Core {
     /// Forwards commands that were sent to the wrong group. They follow the redirect, unless an earlier redirect or a
     /// newer map has already changed the slot's target.
     pub(super) fn forward_redirected(&mut self) {
-        let redirected = std::mem::take(&mut self.shared.redirected);
-        for Misrouted { command, source, target, lock } in redirected {
+        let redirected = std::mem::take(&mut self.shared.redirected_commands);
+        for Misrouted { command, source, target, blocking_lock } in redirected {
             let slot = command.slot();
             self.shared.counters.rerouted += command.len() as u64;
-            if !lock.is_empty() {
-                self.wait_for_lock(command, lock);
+            if !blocking_lock.is_empty() {
+                self.wait_for_lock(command, blocking_lock);
             } else if self.channel_of(slot) != Some(source) {
                 self.shared.unrouted_commands.push(command);
             } else if let Some(target) = self.channel_of_group(target) {

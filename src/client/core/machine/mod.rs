@@ -18,7 +18,7 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::sources::Name;
 use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
 use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan_frame};
 use sunstar_wire::handshake::{ClientHelloReply, is_permanent_refusal};
 use sunstar_wire::map::parse_map_reply;
 
@@ -158,7 +158,7 @@ impl Core {
             let caller = self.chained_caller(ticket, fields.kind);
             self.route_new(slot.unwrap_or_else(|| fields.slot()), &fields, caller);
         } else {
-            self.transfer(ticket, &[fields]);
+            self.submit_as_transfer(ticket, &[fields]);
         }
         Ok(())
     }
@@ -204,19 +204,19 @@ impl Core {
     /// Sets whether the blocking command with `ticket` completes on its first reply, even if that says it is still waiting.
     #[doc(hidden)]
     pub fn hurry(&mut self, ticket: u64, is_hurried: bool) {
-        self.shared.blocked.set_undeferred(ticket, is_hurried, &mut self.shared.completions);
+        self.shared.blocked_calls.set_undeferred(ticket, is_hurried, &mut self.shared.completions);
     }
 
     /// Drops a blocking command that is waiting on the server. Returns whether it existed; if so, it never completes.
     #[doc(hidden)]
     pub fn withdraw(&mut self, ticket: u64) -> bool {
-        self.shared.blocked.withdraw(ticket)
+        self.shared.blocked_calls.withdraw(ticket)
     }
 
     /// Sets how long past its deadline a blocking command with an unknown outcome is retried.
     #[doc(hidden)]
     pub const fn linger_for(&mut self, span: Micros) {
-        self.shared.blocked.grace_period = Some(span);
+        self.shared.blocked_calls.grace_period = Some(span);
     }
 
     /// Makes `operation_timeout` restart whenever a group reports that it is busy with long calls.
@@ -482,7 +482,7 @@ impl Core {
     fn handle_frames(&mut self, connection: ConnectionId, input: &[u8]) -> Result<usize, BadFrame> {
         let mut taken = 0;
         loop {
-            match scan(&input[taken..], CLIENT_FRAME_BODY_MAX) {
+            match scan_frame(&input[taken..], CLIENT_FRAME_BODY_MAX) {
                 Ok(Scanned::Incomplete { .. }) => return Ok(taken),
                 Ok(Scanned::Frame(frame)) => {
                     taken += frame.bytes.len();
@@ -552,10 +552,10 @@ impl Core {
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {
-                let Shared { blocked, completions, .. } = &mut self.shared;
+                let Shared { blocked_calls, completions, .. } = &mut self.shared;
                 match self.waiters.find_by_token(row.number) {
                     Some(place) => self.wake_lock_waiters(place),
-                    None => blocked.complete_served(row.number, value, completions),
+                    None => blocked_calls.complete_served(row.number, value, completions),
                 }
             }
             return Ok(());

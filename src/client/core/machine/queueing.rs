@@ -100,8 +100,8 @@ impl Core {
             return self.shared.unrouted_commands.extend(commands);
         };
         let target = self.channels[source].group;
-        let refused = |command| Misrouted { command, source, target, lock: Vec::new() };
-        self.shared.redirected.extend(commands.into_iter().map(refused));
+        let refused = |command| Misrouted { command, source, target, blocking_lock: Vec::new() };
+        self.shared.redirected_commands.extend(commands.into_iter().map(refused));
         self.forward_redirected();
     }
 

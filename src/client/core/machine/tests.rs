@@ -36,7 +36,7 @@ struct NetFaults {
     reply_lost: u32,
     /// The connection silently drops all further data, without closing.
     blackholed: u32,
-    refused: u32,
+    connect_refused: u32,
     /// The number of replies delivered before the next one is lost with its connection. Zero disables this.
     reply_lost_after: u64,
 }
@@ -152,7 +152,7 @@ impl World {
                 Action::Connect { connection, address } => {
                     let delay = self.address_delays.get(&address).copied();
                     self.link_delays.extend(delay.map(|delay| (connection, delay)));
-                    if self.roll_percent(self.network_faults.refused) {
+                    if self.roll_percent(self.network_faults.connect_refused) {
                         self.schedule(connection, false, Event::Closed(connection));
                     } else {
                         self.cluster.connect(connection, &address);
@@ -406,7 +406,7 @@ fn unexecuted_commands_are_retried_in_a_new_session() {
 #[test]
 fn an_unreachable_cluster_causes_a_rejection() {
     let mut world = World::new(1, 3, Options::default());
-    world.network_faults.refused = 100;
+    world.network_faults.connect_refused = 100;
     world.submit(0, APPEND);
     world.submit(1, Command::Get { key: b"k" });
     world.run_until(2);
@@ -500,7 +500,7 @@ fn chaos_world(groups: u32, seed: u64) -> World {
         request_lost: 4,
         reply_lost: 4,
         blackholed: 1,
-        refused: 10,
+        connect_refused: 10,
         reply_lost_after: 0,
     };
     world

@@ -155,14 +155,17 @@ impl Core {
         };
         if fits {
             self.route(commands[0].slot(), commands, caller);
-        } else if self.transfer(caller.ticket, commands) && writes && self.shared.options.in_order {
+        } else if self.submit_as_transfer(caller.ticket, commands)
+            && writes
+            && self.shared.options.in_order
+        {
             self.transfers.last_chunked_write = Some(self.transfers.last_ticket);
         }
     }
 
     /// Sends commands that a frame cannot carry directly. Returns whether they are uploaded in chunks.
     #[cold]
-    pub(super) fn transfer(&mut self, ticket: u64, commands: &[Fields<'_>]) -> bool {
+    pub(super) fn submit_as_transfer(&mut self, ticket: u64, commands: &[Fields<'_>]) -> bool {
         let (call, shape) = LongCall::new(commands, self.transfers.chunk_threshold);
         let is_staged = self.is_long(call.len());
         if shape == CommandKind::Call && !is_staged {

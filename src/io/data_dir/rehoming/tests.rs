@@ -38,7 +38,8 @@ fn sample_groups() -> Groups {
         });
         let retired = number == GROUPS;
         // Mark the group that was removed from this node as having lost acknowledged entries.
-        let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
+        let forgotten =
+            LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) };
         let found = RecoveredGroup {
             hard_state: Some(HardStateRecord { term: Term(4), vote: Some(NodeId(1)) }),
             last_reset: (!retired).then_some(SnapshotMark { index: Index(90), term: Term(2) }),
@@ -257,7 +258,7 @@ fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
     let after = migrate_with_unreadable_batch(directory.path(), &config);
     let kind = |group| after.get(&group).map(RecoveredGroup::loss_kind);
     let kinds = UNLOGGED_GROUPS.map(kind);
-    assert_eq!(kinds, [None, Some(Some(LossRecord::VOTES))], "core 1 had the second");
+    assert_eq!(kinds, [None, Some(Some(LossRecord::LOST_VOTES))], "core 1 had the second");
     for group in (1..=GROUPS).map(GroupId) {
         assert!(group.0 % 2 == 1 || kind(group) == Some(None), "{group} is another core's");
     }
@@ -281,7 +282,7 @@ fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
 
     let after = migrate_with_unreadable_batch(directory.path(), &config);
     let judged = |group| after.get(&group).map(|found| (found.loss_kind(), found.retired));
-    let votes = Some(LossRecord::VOTES);
+    let votes = Some(LossRecord::LOST_VOTES);
     assert_eq!(judged(moved_away), Some((votes, false)), "it may have it still");
     assert_eq!(judged(to_come), Some((votes, true)), "nothing says that it had come");
 }

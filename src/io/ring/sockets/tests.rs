@@ -104,7 +104,11 @@ fn all_sockets_are_read_when_they_outnumber_entries_and_buffers() {
                 assert_eq!(table.wait_for_input(*token).unwrap(), (token.0 + round).to_le_bytes());
             }
         }
-        assert_eq!(table.sockets.buffers.client_bytes(), 0, "an idle connection holds nothing");
+        assert_eq!(
+            table.sockets.buffer_totals.client_bytes(),
+            0,
+            "an idle connection holds nothing"
+        );
     });
 }
 
@@ -191,7 +195,7 @@ fn declared_frame_length_allocates_nothing_and_eof_is_reported() {
     on_every_backend(|mut table| {
         let (token, _) = table.accept(Role::Client);
         table.socket(token).buffer_partial(b"header", 4 << 20);
-        assert_eq!(table.sockets.buffers.client_bytes(), 6);
+        assert_eq!(table.sockets.buffer_totals.client_bytes(), 6);
         assert!(matches!(table.wait_for_input(token), Err(CloseReason::TruncatedFrame(6))));
     });
 }

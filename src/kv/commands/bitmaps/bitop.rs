@@ -97,15 +97,20 @@ impl Operator {
     fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Result<Vec<u8>, Failure> {
         let zeros = || vec![0; range.len()];
         match self {
-            Self::Fold(neutral, join) => fold(vec![neutral; range.len()], sources, range, join),
-            Self::FirstWithRest(join) => {
-                fold(fold(zeros(), &sources[1..], range, OR_FN)?, &sources[..1], range, join)
+            Self::Fold(neutral, join) => {
+                fold_sources(vec![neutral; range.len()], sources, range, join)
             }
+            Self::FirstWithRest(join) => fold_sources(
+                fold_sources(zeros(), &sources[1..], range, OR_FN)?,
+                &sources[..1],
+                range,
+                join,
+            ),
             Self::ExactlyOne => {
                 let (mut seen, mut repeated) = (zeros(), zeros());
                 for source in sources.chunks(1) {
-                    OR_FN(&mut repeated, &fold(seen.clone(), source, range, AND_FN)?);
-                    seen = fold(seen, source, range, OR_FN)?;
+                    OR_FN(&mut repeated, &fold_sources(seen.clone(), source, range, AND_FN)?);
+                    seen = fold_sources(seen, source, range, OR_FN)?;
                 }
                 zip_with(&mut seen, &repeated, |a, b| a & !b);
                 Ok(seen)
@@ -115,7 +120,7 @@ impl Operator {
 }
 
 /// Folds `range` of each source into `result`, which has the range's length.
-fn fold(
+fn fold_sources(
     mut result: Vec<u8>,
     sources: &[StrRef<'_>],
     range: &Range<usize>,

@@ -94,7 +94,8 @@ pub(super) fn enqueue_joining_waiter(
 /// Answers a client still waiting to join another's transaction: pops if no other key is needed, else replies null.
 pub(super) fn serve_or_reply_null(space: &mut Keyspace<'_>, name: &[u8], guest: Waiter) {
     let command = arguments_of(&guest.call).unwrap_or_default();
-    let is_alone = JoinRequest::read(&guest.join).is_some_and(|seat| seat.earlier_keys.is_empty())
+    let is_alone = JoinRequest::read(&guest.join_info)
+        .is_some_and(|seat| seat.earlier_keys.is_empty())
         && BlockingPop::parse(space, &command).is_some_and(|pop| pop.destination.is_none())
         && !space.tables().is_slot_locked(space.slot);
     let served = is_alone.then(|| run_pop(space, &guest, &command).ok()).flatten();
@@ -187,7 +188,7 @@ impl ServeProgress<'_> {
             return Ok(false);
         };
         let earlier =
-            JoinRequest::read(&waiter.join).map(|seat| seat.earlier_keys).unwrap_or_default();
+            JoinRequest::read(&waiter.join_info).map(|seat| seat.earlier_keys).unwrap_or_default();
         if (pop.source, pop.database) != (self.own_pop.source, self.own_pop.database)
             || !pop.prior_keys.is_empty()
             || pop.destination.is_some() && !waiter.has_joined_transaction()
@@ -240,7 +241,7 @@ fn run_pop(
     let mut reply = space.new_waiter_reply(Vec::new());
     space.blocking = Attempt::Last;
     space.call(command, &mut reply)?;
-    if let Some(JoinRequest { watcher: (slot, id), .. }) = JoinRequest::read(&waiter.join) {
+    if let Some(JoinRequest { watcher: (slot, id), .. }) = JoinRequest::read(&waiter.join_info) {
         space.in_scope(slot, space.scope, |space| dequeue(space, &record_name(id), &waiter.queues));
     }
     Ok(reply.into_bytes())

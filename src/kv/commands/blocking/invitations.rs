@@ -10,7 +10,7 @@ use sunstar_commands::Command;
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, Name};
-use sunstar_txn::guests::INVITED;
+use sunstar_txn::guests::INVITED_PREFIX;
 
 use super::lines::{queue_members, waiter_for_member};
 use super::reservations::owner_id;
@@ -56,8 +56,10 @@ fn invite_waiters(tables: &SlotTables, stopped: &PausedQueue, notices: &mut Vec<
         let Some(position) = key_position(&waiter, key).filter(|_| can_batch(name)) else {
             return;
         };
-        notices
-            .push((wakeup_token(name), [INVITED, format!("{position}\r\n").as_bytes()].concat()));
+        notices.push((
+            wakeup_token(name),
+            [INVITED_PREFIX, format!("{position}\r\n").as_bytes()].concat(),
+        ));
     }
 }
 

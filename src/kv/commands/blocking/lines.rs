@@ -78,7 +78,7 @@ pub(super) fn enqueue_before(
 /// Dequeues a waiter, stores its reply, and queues the reply for sending to its client.
 pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
     dequeue(space, name, &waiter.queues);
-    let mut waiter = Waiter { queues: Vec::new(), join: Vec::new(), reply, ..waiter };
+    let mut waiter = Waiter { queues: Vec::new(), join_info: Vec::new(), reply, ..waiter };
     space.put_record(name, &waiter.encode(), space.now_ms() + RECORD_TTL_MS);
     let token = wakeup_token(name);
     if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_bytes_max {

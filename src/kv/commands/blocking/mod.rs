@@ -85,7 +85,7 @@ pub(super) fn handle_block(
         return Err(SYNTAX);
     }
     let name = record_name(id);
-    let reserved = reservations::claim(space, &name, command);
+    let reserved = reservations::claim_reserved_keys(space, &name, command);
     let outcome = run_subcommand(space, step, &name, command, reply);
     reservations::release(space, &name, reserved);
     outcome
@@ -161,19 +161,19 @@ fn start_wait(
 fn join_transaction(
     space: &mut Keyspace<'_>,
     id: &[u8],
-    join: &[u8],
+    join_info: &[u8],
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
     let (name, call) = (record_name(id), call_of(command));
-    let is_long = id.len() > ID_BYTES_MAX || join.len() + call.len() > COMMAND_BYTES_MAX;
+    let is_long = id.len() > ID_BYTES_MAX || join_info.len() + call.len() > COMMAND_BYTES_MAX;
     if is_long || command.is_empty() || space.record(&name).is_some() {
         return Err(SYNTAX);
     }
-    match guests::enqueue_joining_waiter(space, &name, join, command)? {
+    match guests::enqueue_joining_waiter(space, &name, join_info, command)? {
         Some(line) => {
-            let (queues, join) = (vec![line], join.to_vec());
-            let guest = Waiter { deadline: u64::MAX, queues, join, call, ..Waiter::default() };
+            let (queues, join_info) = (vec![line], join_info.to_vec());
+            let guest = Waiter { deadline: u64::MAX, queues, join_info, call, ..Waiter::default() };
             enqueue_and_reply(space, &name, guest, reply);
         }
         None => reply.null_array(),
@@ -256,7 +256,7 @@ fn maybe_serve_waiter(
             return true;
         }
         true if watchers::is_watcher(&waiter) => {
-            watchers::wake(space, name, waiter, ready);
+            watchers::wake_watcher(space, name, waiter, ready);
             return false;
         }
         true if space.tables().is_slot_locked(space.slot) => Err(Failure::Locked),

@@ -11,7 +11,7 @@ use sunstar_store::table::{Entry, Location};
 
 use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::named_keys::collect_command_locks;
-use crate::locks::conflicts::find;
+use crate::locks::conflicts::find_conflicting_lock;
 use crate::locks::leases::{self, LEASE_MS};
 use crate::state::waiters::wakeup_token;
 
@@ -46,11 +46,16 @@ pub(super) fn is_reserved(
 pub(super) fn is_reserved_exclusively(space: &Keyspace<'_>, key: &[u8]) -> bool {
     let (tables, lock) =
         (space.tables(), || KeyLock::of_key(Location::of_key(key), LockMode::Shared));
-    tables.has_locks() && find(tables, lock(), |it| it.kind == LockKind::Reserved).is_some()
+    tables.has_locks()
+        && find_conflicting_lock(tables, lock(), |it| it.kind == LockKind::Reserved).is_some()
 }
 
 /// Lets a waiter's command use the keys that are reserved for it, and returns their slots.
-pub(super) fn claim(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]]) -> Vec<Slot> {
+pub(super) fn claim_reserved_keys(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    command: &[&[u8]],
+) -> Vec<Slot> {
     let mut keys = Vec::new();
     if space.tables().has_locks() {
         collect_command_locks(command, &mut keys);

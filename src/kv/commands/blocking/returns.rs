@@ -64,7 +64,7 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
         (Slot::of_key(key), if end.is_some() { Kind::List } else { Kind::SortedSet });
     let line = queue_id_of(kind, scope.database, key);
     let source = waiter.origin.unwrap_or_default();
-    let expiry = if source.queue == line { source.expiry } else { 0 };
+    let expiry = if source.queue_id == line { source.expiry } else { 0 };
     space.has_lock_conflict |=
         args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
             || space.in_scope(slot, scope, |space| space.check_key_locks(args).is_err());
@@ -161,7 +161,7 @@ fn returned_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> 
     };
     let run: Vec<PushedBack> = words.as_chunks().0.iter().map(read).collect();
     let ranks = End::last_if(is_last).rank_range(run.len(), list.len());
-    let held: Vec<u64> = list.walk(ranks, is_last).map(|it| hash_of(it.value)).collect();
+    let held: Vec<u64> = list.range_directed(ranks, is_last).map(|it| hash_of(it.value)).collect();
     let is_still_there =
         |rest: &&[PushedBack]| rest.iter().map(|it| &it.hash).eq(held.iter().take(rest.len()));
     (0..run.len()).map(|popped| &run[popped..]).find(is_still_there).unwrap_or_default().to_vec()
@@ -189,11 +189,15 @@ pub(super) fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
 pub(super) fn capture_pop_origin(
     space: &Keyspace<'_>,
     key: &[u8],
-    queue: u64,
+    queue_id: u64,
     serial: u32,
 ) -> Option<PopOrigin> {
     let returns = space.rules().returns_elements();
-    returns.then(|| PopOrigin { queue, expiry: space.expiry(key), order: pop_order(space, serial) })
+    returns.then(|| PopOrigin {
+        queue_id,
+        expiry: space.expiry(key),
+        order: pop_order(space, serial),
+    })
 }
 
 fn pop_order(space: &Keyspace<'_>, serial: u32) -> PopOrder {

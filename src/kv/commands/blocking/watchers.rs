@@ -10,7 +10,7 @@ use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::guests::{FIRST_WAITER, JOINABLE_ID_SUFFIX};
-use sunstar_txn::locks::{KEY_READY, LOCKS, WaitNotice};
+use sunstar_txn::locks::{KEY_READY, LOCKS_COMMAND, WaitNotice};
 
 use super::lines::{enqueue, ensure_capacity, next_renewal, remove_waiter, slot_queue_id};
 use super::records::{ID_BYTES_MAX, locate_queue};
@@ -65,7 +65,7 @@ pub(crate) fn watch(
     } else if is_last {
         watch.check_key_locks(space)?;
     }
-    let call = [call_of([LOCKS, &since.to_le_bytes()]), call_of(command)].concat();
+    let call = [call_of([LOCKS_COMMAND, &since.to_le_bytes()]), call_of(command)].concat();
     let deadline =
         if ready.is_some_and(|at| watch.reservation_ends_lease(space, at)) { 0 } else { u64::MAX };
     enqueue(space, &name, &mut Waiter { deadline, queues, call, ..Waiter::default() });
@@ -101,11 +101,16 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
 }
 
 pub(super) fn is_watcher(waiter: &Waiter) -> bool {
-    take_argument(&mut &waiter.call[..]) == Some(LOCKS)
+    take_argument(&mut &waiter.call[..]) == Some(LOCKS_COMMAND)
 }
 
 /// Wakes a cross-group waiter at the front of a written key's queue. It stays queued in case its retry finds nothing.
-pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: DatabaseKey<'_>) {
+pub(super) fn wake_watcher(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    waiter: Waiter,
+    ready: DatabaseKey<'_>,
+) {
     if reservations::is_reserved(space, name, ready) {
         return;
     }

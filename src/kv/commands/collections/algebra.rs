@@ -55,7 +55,7 @@ pub(super) fn evaluate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     let mut result = Collection::new(query.collection_kind);
     let count = match query.operator {
         SetOperator::Union => query.union(space, &mut result)?,
-        _ => query.filter(space, &mut result)?,
+        _ => query.intersect_or_diff(space, &mut result)?,
     };
     if query.output == OutputMode::Members {
         space.check_working_memory(
@@ -189,7 +189,11 @@ impl<'a> SetOperation<'a> {
     }
 
     /// Finds the members of the first source that are in all of the others, or in none.
-    fn filter(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Result<usize, Failure> {
+    fn intersect_or_diff(
+        &self,
+        space: &Keyspace<'_>,
+        result: &mut Collection<'_>,
+    ) -> Result<usize, Failure> {
         let (first, others) = self.sources.split_first().expect("there is at least one key");
         if self.limit == 0 {
             work::check_elements(&first.members, first.members.len())?;

@@ -27,7 +27,11 @@ pub(super) fn kind_of(id: Id) -> Kind {
 }
 
 /// Handles `HLEN`, `LLEN`, `SCARD` and `ZCARD`.
-pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn count_elements(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     reply.count(space.look_up_collection(args[1], kind_of(args.id()))?.len());
     Ok(())
 }
@@ -53,7 +57,11 @@ pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 }
 
 /// Handles `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
-pub(super) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn random_elements(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let kind = kind_of(args.id());
     if kind == Kind::Set && args.len() > 3 {
         return Err(SYNTAX);

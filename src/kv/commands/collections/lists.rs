@@ -23,7 +23,7 @@ pub(crate) const fn handler(id: ListCommand) -> Handler {
         ListCommand::BLPOP | ListCommand::BRPOP => pops::blocking_pop,
         ListCommand::LINDEX => lindex,
         ListCommand::LINSERT => linsert,
-        ListCommand::LLEN => elements::length,
+        ListCommand::LLEN => elements::count_elements,
         ListCommand::LPOP | ListCommand::RPOP => pops::pop_list,
         ListCommand::LPOS => lpos,
         ListCommand::LPUSH | ListCommand::LPUSHX | ListCommand::RPUSH | ListCommand::RPUSHX => push,
@@ -170,7 +170,8 @@ impl ListSearch {
     fn run(mut self, list: &Collection<'_>, value: &[u8]) -> Result<Vec<usize>, Failure> {
         let (mut found, len) = (Vec::new(), list.len());
         let compared = if self.comparisons_max == 0 { len } else { self.comparisons_max };
-        for (step, element) in list.walk(0..len, self.reverse).take(compared).enumerate() {
+        for (step, element) in list.range_directed(0..len, self.reverse).take(compared).enumerate()
+        {
             work::check_limits(found.len() + step / work::LIST_SEARCH_COST_DIVISOR)?;
             if element.value != value {
                 continue;

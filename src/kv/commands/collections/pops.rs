@@ -132,7 +132,7 @@ fn pop_into(
     reply: &mut Reply,
 ) -> Outcome {
     let ranks = end.rank_range(count.unwrap_or(1), from.len());
-    for element in from.walk(ranks.clone(), end == End::Last) {
+    for element in from.range_directed(ranks.clone(), end == End::Last) {
         if from.kind() == List {
             reply.element(element.value)?;
             continue;

@@ -46,7 +46,13 @@ pub(super) fn zrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let set = space.look_up_collection(args[1], SortedSet)?;
     let ranks = query.ranks(&set);
     let count = ranks.len();
-    elements::reply_list(reply, SortedSet, query.with_scores, count, set.walk(ranks, query.reverse))
+    elements::reply_list(
+        reply,
+        SortedSet,
+        query.with_scores,
+        count,
+        set.range_directed(ranks, query.reverse),
+    )
 }
 
 pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

@@ -12,7 +12,7 @@ use crate::calls::{Args, Handler, Outcome};
 pub(crate) const fn handler(id: SetCommand) -> Handler {
     match id {
         SetCommand::SADD => sadd,
-        SetCommand::SCARD => elements::length,
+        SetCommand::SCARD => elements::count_elements,
         SetCommand::SDIFF
         | SetCommand::SDIFFSTORE
         | SetCommand::SINTER
@@ -24,7 +24,7 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
         SetCommand::SMEMBERS => smembers,
         SetCommand::SMOVE => smove,
         SetCommand::SPOP => spop,
-        SetCommand::SRANDMEMBER => elements::random,
+        SetCommand::SRANDMEMBER => elements::random_elements,
         SetCommand::SREM => elements::remove,
         SetCommand::SSCAN => elements::scan,
     }

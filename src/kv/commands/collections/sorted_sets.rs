@@ -15,7 +15,7 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
         SortedSetCommand::BZMPOP | SortedSetCommand::ZMPOP => pops::multi_pop,
         SortedSetCommand::BZPOPMAX | SortedSetCommand::BZPOPMIN => pops::blocking_pop,
         SortedSetCommand::ZADD | SortedSetCommand::ZINCRBY => zadd,
-        SortedSetCommand::ZCARD => elements::length,
+        SortedSetCommand::ZCARD => elements::count_elements,
         SortedSetCommand::ZCOUNT | SortedSetCommand::ZLEXCOUNT => ranges::zcount,
         SortedSetCommand::ZDIFF
         | SortedSetCommand::ZDIFFSTORE
@@ -26,7 +26,7 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
         | SortedSetCommand::ZUNIONSTORE => algebra::evaluate,
         SortedSetCommand::ZMSCORE | SortedSetCommand::ZSCORE => zscore,
         SortedSetCommand::ZPOPMAX | SortedSetCommand::ZPOPMIN => pops::pop_sorted_set,
-        SortedSetCommand::ZRANDMEMBER => elements::random,
+        SortedSetCommand::ZRANDMEMBER => elements::random_elements,
         SortedSetCommand::ZRANGE
         | SortedSetCommand::ZRANGEBYLEX
         | SortedSetCommand::ZRANGEBYSCORE

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use sunstar_commands::Id;
 
-use super::scratch_tables::run_on;
-use super::whole_values::{fetch_dump, store};
+use super::scratch_tables::run_on_scratch;
+use super::whole_values::{fetch_dump, store_dumped_value};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
@@ -17,7 +17,11 @@ use crate::calls::{Args, Outcome};
 use crate::commands::keys::sort;
 use crate::state::State;
 
-pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn run_on_fetched_values(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let (sources, targets) = args.read_and_written_keys();
     // Redis 7.2 counted the destination of `SINTERSTORE` as read, so entries of older cluster versions must fetch it.
     let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();
@@ -29,16 +33,18 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         return Ok(());
     }
     if matches!(args.id(), Id::SORT | Id::SORT_RO) {
-        let named = run_on(space, &mut state, |copies| sort::keys_of_patterns(copies, args))?;
+        let named =
+            run_on_scratch(space, &mut state, |copies| sort::keys_of_patterns(copies, args))?;
         if !copy_to_scratch(space, &mut state, &(&named - &sources))? {
             return Ok(());
         }
     }
-    run_on(space, &mut state, |copies| copies.dispatch(args, reply))?;
+    run_on_scratch(space, &mut state, |copies| copies.dispatch(args, reply))?;
     for key in BTreeSet::from_iter(targets) {
-        let value = run_on(space, &mut state, |copies| fetch_dump(copies.set_slot(key), key))?;
+        let value =
+            run_on_scratch(space, &mut state, |copies| fetch_dump(copies.set_slot(key), key))?;
         space.with_working_memory(size(state.tables.memory()), |space| {
-            store(space, key, value.flatten().as_ref())
+            store_dumped_value(space, key, value.flatten().as_ref())
         })?;
     }
     Ok(())
@@ -56,7 +62,9 @@ fn copy_to_scratch(
             .with_working_memory(size(state.tables.memory()), |space| fetch_dump(space, key))?
         {
             Some(Some(value)) if has_all => {
-                run_on(space, state, |copies| store(copies.set_slot(key), key, Some(&value)))?;
+                run_on_scratch(space, state, |copies| {
+                    store_dumped_value(copies.set_slot(key), key, Some(&value))
+                })?;
                 space.check_memory(size(state.tables.memory()))?;
             }
             value => has_all &= value.is_some(),

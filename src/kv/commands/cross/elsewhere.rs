@@ -9,7 +9,7 @@ use sunstar_commands::Id;
 
 use super::guesses::placeholder_reply;
 use super::replies::{parse_bulk, parse_int, skip_line};
-use super::requests::{route, run_in_slot_of};
+use super::requests::{run_in_key_slot, run_in_slot_of};
 use super::scratch_tables::check_syntax;
 use super::transfers::ADD_ELEMENT_REQUEST;
 use super::{combining, whole_values};
@@ -25,7 +25,11 @@ use crate::commands::strings::several::MsetArgs;
 
 /// Executes a command of which at least one key is outside the primary slot.
 #[cold]
-pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn run_cross_slot(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let keys: Vec<_> = args.keys().collect();
     for key in &keys {
         space.check_key_length(key)?;
@@ -34,13 +38,13 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let sorts_here = is_nonlocal_sort(space, args);
     let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
     if sorts_here || !has_one_slot && !has_predictable_requests(args.id()) {
-        space.remote.iter_mut().for_each(|remote| remote.needs_primary_slot = true);
+        space.remote_calls.iter_mut().for_each(|remote| remote.needs_primary_slot = true);
     }
     match args.id() {
-        _ if sorts_here => combining::run(space, args, reply),
+        _ if sorts_here => combining::run_on_fetched_values(space, args, reply),
         _ if has_one_slot => forward_to_slot(space, args, keys[0], &args[1..], reply),
-        Id::RENAME | Id::RENAMENX | Id::COPY => whole_values::copy(space, args, reply),
-        id => per_slot_handler(id).unwrap_or(combining::run)(space, args, reply),
+        Id::RENAME | Id::RENAMENX | Id::COPY => whole_values::copy_or_rename(space, args, reply),
+        id => per_slot_handler(id).unwrap_or(combining::run_on_fetched_values)(space, args, reply),
     }?;
     if reply.len() == start {
         reply.null();
@@ -73,12 +77,12 @@ pub(crate) fn is_nonlocal_sort(space: &Keyspace<'_>, args: Args<'_>) -> bool {
 
 /// Runs a `SORT` whose named keys are in this slot. Its patterns may still name keys of other slots.
 pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if space.remote.is_none() || !sort::has_patterns(args) {
+    if space.remote_calls.is_none() || !sort::has_patterns(args) {
         return sort::sort(space, args, reply);
     }
     // The commands that replace the `SORT` send their own keyspace events.
     let touches = space.tables_mut().events_mut().replace_changes(None);
-    let outcome = run(space, args, reply);
+    let outcome = run_cross_slot(space, args, reply);
     space.tables_mut().events_mut().replace_changes(touches);
     outcome
 }
@@ -126,7 +130,7 @@ fn forward_to_slot(
 fn sum_per_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (name, mut sum) = (uppercase_name(args), 0);
     for key in &args[1..] {
-        sum += route(space, &[&name, key])?.as_deref().map_or(0, parse_int);
+        sum += run_in_key_slot(space, &[&name, key])?.as_deref().map_or(0, parse_int);
     }
     reply.integer(sum);
     Ok(())
@@ -135,7 +139,7 @@ fn sum_per_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
-        match route(space, &[b"MGET", key])? {
+        match run_in_key_slot(space, &[b"MGET", key])? {
             Some(response) => reply.push_raw(skip_line(&response)),
             None => reply.null(),
         }
@@ -148,14 +152,14 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let (all, mut is_allowed) = (MsetArgs::parse(space, args)?, true);
     if let Some(wanted) = all.must_exist() {
         for [key, _] in all.pairs {
-            is_allowed &= route(space, &[b"EXISTS", key])?
+            is_allowed &= run_in_key_slot(space, &[b"EXISTS", key])?
                 .is_none_or(|response| (parse_int(&response) > 0) == wanted);
         }
     }
     let mut set = [&[&b"SET"[..], b"", b""], all.ttl_options()].concat();
     for pair in all.pairs.iter().filter(|_| is_allowed) {
         set[1..3].copy_from_slice(pair);
-        route(space, &set)?;
+        run_in_key_slot(space, &set)?;
     }
     all.write_reply(is_allowed, reply);
     Ok(())
@@ -163,7 +167,8 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 /// Returns whether a key holds this type. `None` if the key does not exist, or its slot has not replied yet.
 fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<bool>, Failure> {
-    let response = route(space, &[b"TYPE", key])?.filter(|response| response != b"+none\r\n");
+    let response =
+        run_in_key_slot(space, &[b"TYPE", key])?.filter(|response| response != b"+none\r\n");
     Ok(response.map(|response| response[1..].trim_ascii_end() == name.as_bytes()))
 }
 
@@ -174,10 +179,10 @@ fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
         _ => (false, true),
     };
     if has_type(space, args[2], "list")? == Some(false) {
-        let length = route(space, &[b"LLEN", args[1]])?.as_deref().map_or(0, parse_int);
+        let length = run_in_key_slot(space, &[b"LLEN", args[1]])?.as_deref().map_or(0, parse_int);
         return if length > 0 { Err(WRONG_TYPE) } else { Ok(()) };
     }
-    let popped = route(space, &[if from_left { b"LPOP" } else { b"RPOP" }, args[1]])?;
+    let popped = run_in_key_slot(space, &[if from_left { b"LPOP" } else { b"RPOP" }, args[1]])?;
     if let Some(element) = popped.as_deref().and_then(parse_bulk) {
         add_moved_element(space, [if to_left { b"LPUSH" } else { b"RPUSH" }, args[2], element])?;
         reply.bulk(element);
@@ -190,8 +195,8 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
     if has_type(space, to, "set")? == Some(false) && has_type(space, from, "set")?.is_some() {
         return Err(WRONG_TYPE);
     }
-    let is_member =
-        route(space, &[b"SREM", from, member])?.is_none_or(|response| parse_int(&response) > 0);
+    let is_member = run_in_key_slot(space, &[b"SREM", from, member])?
+        .is_none_or(|response| parse_int(&response) > 0);
     if is_member {
         add_moved_element(space, [b"SADD", to, member])?;
     }
@@ -203,13 +208,13 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 fn add_moved_element(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome {
     // Send a plain command in a trial run: the gateway marks it as a move itself, based on its own cluster version.
     if !space.rules().carries_elements() || space.trial_run_state.is_some() {
-        return route(space, &[name, key, element]).map(drop);
+        return run_in_key_slot(space, &[name, key, element]).map(drop);
     }
     if Slot::of_key(key) != space.slot {
         return run_in_slot_of(space, key, &[ADD_ELEMENT_REQUEST, name, key, element]).map(drop);
     }
     let brings_data = space.adds_data;
-    let response = route(space, &[name, key, element]);
+    let response = run_in_key_slot(space, &[name, key, element]);
     space.adds_data = brings_data;
     response.map(drop)
 }
@@ -243,9 +248,8 @@ fn pop_first_nonempty<const FIRST: usize>(
 /// Returns whether the pop should use `key`. A client that was blocked skips keys of the wrong type.
 fn should_pop_from(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<bool, Failure> {
     if !space.rules().skips_keys_of_other_types() {
-        return Ok(
-            route(space, &[b"EXISTS", key])?.is_some_and(|response| parse_int(&response) > 0)
-        );
+        return Ok(run_in_key_slot(space, &[b"EXISTS", key])?
+            .is_some_and(|response| parse_int(&response) > 0));
     }
     let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };
     Ok(has_type(space, key, name)?
@@ -256,7 +260,7 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
     let count = args.keys().count();
     if args.id() == Id::XREADGROUP {
         // All streams are validated first, so that an error is reported before any entry is delivered.
-        validate_group_read(space, args, |space, words| route(space, words).map(drop))?;
+        validate_group_read(space, args, |space, words| run_in_key_slot(space, words).map(drop))?;
     }
     let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
     let (mut found, mut bytes) = (Vec::new(), 0);

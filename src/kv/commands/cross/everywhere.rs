@@ -13,7 +13,11 @@ use crate::calls::{Args, Outcome};
 use crate::commands::keyspace::{self, slots};
 
 /// Handles the internal `KEYSPACE command…` call, which wraps a keyspace-wide command such as `FLUSHALL`.
-pub(crate) fn handle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn handle_keyspace_call(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let all = &args.all[1..];
     let command = Command::named(all[0]).filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
     // For compatibility, the arguments of a flush from a script are not validated.
@@ -21,13 +25,17 @@ pub(crate) fn handle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     match all {
         [_, _, _, ..] if is_checked => Err(SYNTAX),
         [_, mode] if is_checked && !is_arg(mode, "ASYNC") && !is_arg(mode, "SYNC") => Err(SYNTAX),
-        _ => run(space, Args { command, all }, reply),
+        _ => run_keyspace_command(space, Args { command, all }, reply),
     }
 }
 
 /// Executes a keyspace-wide command locally or, in a cross-group transaction, on every slot range.
-pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if space.remote.is_some()
+pub(crate) fn run_keyspace_command(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    if space.remote_calls.is_some()
         && space.slot_range.is_none()
         && keyspace::handler(args.id()).is_some()
     {
@@ -39,7 +47,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
 
 #[cold]
 fn run_on_all_ranges(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
+    let remote = space.remote_calls.as_mut().expect("only a transaction across groups comes here");
     let Some(ranges) = remote.slot_ranges.clone() else {
         remote.needs_slot_ranges = true;
         return Err(static_limit("ERR no client is told this"));

@@ -41,7 +41,7 @@ pub(crate) fn run_step<T>(
         ..GroupWideStep::default()
     }));
     // The gateway's keyless dry run has its own, smaller work limit.
-    if !space.remote.as_ref().is_some_and(|remote| remote.is_dry_run) {
+    if !space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
         work::start_meter(space.work_max() / WORK_LIMIT_DIVISOR, work::policy_for(space.rules()));
     }
     let result = step(space);
@@ -98,7 +98,7 @@ fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
         run_for_script(space, args, reply)
     } else if !is_script(args.id()) || !args.command.arity_ok(args.len()) {
         run_command(space, args, reply)
-    } else if space.remote.is_some() {
+    } else if space.remote_calls.is_some() {
         delegate_script(space, args, reply)
     } else if args.keys().all(|key| space.tables().serves(Slot::of_key(key))) {
         space.scope.is_across = true;
@@ -110,7 +110,7 @@ fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
 
 /// Sends a script to the group that has its keys. Aborts under `MONITOR`, whose output would be out of order.
 fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let keepers = space.remote.as_ref().and_then(|remote| remote.record_slots.as_ref());
+    let keepers = space.remote_calls.as_ref().and_then(|remote| remote.record_slots.as_ref());
     let keeper_of = |slot| keepers.and_then(|it| it.delegate_of(slot));
     let mut slots = args.keys().map(Slot::of_key);
     let slot = slots.next().filter(|&first| slots.all(|it| keeper_of(it) == keeper_of(first)));

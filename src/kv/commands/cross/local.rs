@@ -13,7 +13,11 @@ use crate::commands::keyspace;
 use crate::locks::conflicts::Conflict;
 
 /// Handles `LOCAL`: executes a call, unless one of its keys is locked or in another group.
-pub(crate) fn run(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn run_in_one_group(
+    space: &mut Keyspace<'_>,
+    call: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
     if space.tables().is_slot_locked(space.slot) {
         return Err(space.conflict(Conflict::with_locked_slot(space.slot)));
     }

@@ -164,11 +164,11 @@ fn finish_prepare(
     space.adds_data = brings_data;
     prepared.writes = tried?;
     fits?;
-    store(space, &prepared, before..before + growth)
+    store_prepare_record(space, &prepared, before..before + growth)
 }
 
 /// Stores a prepare record, reserving memory for its writes. `bytes`: the tables' size before and after the writes.
-pub(crate) fn store(
+pub(crate) fn store_prepare_record(
     space: &mut Keyspace<'_>,
     prepared: &PrepareRecord,
     bytes: Range<u64>,

@@ -31,7 +31,7 @@ use crate::state::applied::index_of_version;
 const FAST_PATH_BYTES_MAX: usize = 4 << 10;
 
 /// Handles `PEEK`, a read with a version stamp of its keys, or `STAMP` (the stamp alone) if not `wants_reply`.
-pub(crate) fn peek(
+pub(crate) fn read_with_stamp(
     space: &mut Keyspace<'_>,
     mut call: Call<'_>,
     wants_reply: bool,

@@ -13,7 +13,7 @@ use crate::calls::failure::{Failure, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::commands::blocking::has_watchers;
-use crate::locks::conflicts::{Conflict, LockRequester, find};
+use crate::locks::conflicts::{Conflict, LockRequester, find_conflicting_lock};
 use crate::locks::leases::{self, LEASE_MS};
 use crate::locks::queue::{self, QueuePosition};
 use crate::planted::{PlantedBug, is_planted};
@@ -43,7 +43,8 @@ pub(crate) fn take_locks(
                 tables.serves(slot)
                     && !(key.conflict_with(recurring).is_some() && has_watchers(tables, slot))
             })
-            && find(tables, key, |it| it.kind.is_granted() || turn.is_behind(it)).is_none()
+            && find_conflicting_lock(tables, key, |it| it.kind.is_granted() || turn.is_behind(it))
+                .is_none()
     };
     let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();
     queue::dequeue(tables, keeper, ticket);

@@ -5,7 +5,7 @@
 //! clock.
 
 use sunstar_base::Slot;
-use sunstar_store::table::records::{FENCE, decision_name};
+use sunstar_store::table::records::{FENCE_RECORD, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{Envelope, SlotExtent};
@@ -139,7 +139,7 @@ impl CommitAttempt {
         (remote, call): (Box<RemoteCalls>, &[&[u8]]),
     ) -> Self {
         let mut reply = space.new_client_reply(Vec::new());
-        space.remote = Some(remote);
+        space.remote_calls = Some(remote);
         space.blocking =
             if proposal.is_for_woken_waiter() { Attempt::Last } else { Attempt::NoWait };
         let mut run = |space: &mut Keyspace<'_>| {
@@ -159,7 +159,7 @@ impl CommitAttempt {
         Self {
             outcome,
             reply,
-            remote_requests: space.remote.take().expect("it was put there"),
+            remote_requests: space.remote_calls.take().expect("it was put there"),
             key_usage,
             is_too_large,
         }
@@ -229,7 +229,7 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
     match Envelope::read(call) {
         Some(Envelope::SharedCalls(calls)) => run_batched_calls(space, calls, reply),
         Some(Envelope::ServeWaiters(id, pop @ [_, ..]))
-            if space.remote.is_some() && space.rules().serves_guests() =>
+            if space.remote_calls.is_some() && space.rules().serves_guests() =>
         {
             pop_and_serve_waiters(space, id, pop, reply)
         }
@@ -273,19 +273,23 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     // Raise the abort fence above the transaction's own, which may be higher than the slot's if a recovery emptied the
     // slot. Otherwise a later abort could make the two match.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
-        space.put_record(&[FENCE], &(transaction.fence + 1).to_le_bytes(), 0);
+        space.put_record(&[FENCE_RECORD], &(transaction.fence + 1).to_le_bytes(), 0);
         space.exempt_record_from_limit();
     }
     Answer::Aborted
 }
 
 /// Handles `FORGET`: removes the decision, once every slot has executed its writes.
-pub(crate) fn forget(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
+pub(crate) fn forget_decision(
+    space: &mut Keyspace<'_>,
+    it: &Transaction,
+    reply: &mut Reply,
+) -> Outcome {
     space.record_cursor(&decision_name(it.nonce)).remove();
     reply.ok();
     Ok(())
 }
 
 pub(crate) fn current_abort_fence(space: &Keyspace<'_>) -> u64 {
-    space.record(&[FENCE]).and_then(|record| take_word(&mut record.value())).unwrap_or(0)
+    space.record(&[FENCE_RECORD]).and_then(|record| take_word(&mut record.value())).unwrap_or(0)
 }

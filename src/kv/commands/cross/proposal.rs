@@ -3,7 +3,7 @@
 use sunstar_base::Rules;
 use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_txn::dating::{StepParams, Times, Validity};
-use sunstar_txn::envelope::Header;
+use sunstar_txn::envelope::StepHeader;
 use sunstar_txn::locks::lock_queue_ticket;
 use sunstar_txn::{Answer, REPLY_TOO_LARGE, Transaction};
 
@@ -38,7 +38,10 @@ pub(crate) enum Rejection {
 }
 
 impl TxnStep {
-    pub(crate) fn new(Header { transaction, terms, is_grouped }: Header, rules: Rules) -> Self {
+    pub(crate) fn new(
+        StepHeader { transaction, terms, is_grouped }: StepHeader,
+        rules: Rules,
+    ) -> Self {
         Self {
             transaction,
             ordering: terms.filter(|_| rules.has_transaction_terms()),

@@ -13,7 +13,10 @@ use crate::calls::remote::digest_of;
 pub(super) type Response = Option<Vec<u8>>;
 
 /// Executes a single-key command in the slot of its key, `words[1]`.
-pub(super) fn route(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Response, Failure> {
+pub(super) fn run_in_key_slot(
+    space: &mut Keyspace<'_>,
+    words: &[&[u8]],
+) -> Result<Response, Failure> {
     run_in_slot_of(space, words[1], words)
 }
 
@@ -41,16 +44,16 @@ fn run_in_group(
     slot: Slot,
     words: &[&[u8]],
 ) -> Result<Response, Failure> {
-    if space.remote.as_ref().is_some_and(|remote| remote.is_dry_run) {
+    if space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
         return Ok(None);
     }
     if !space.tables().serves(slot) {
         return Err(space.abort_step());
     }
-    let remote = space.remote.take();
+    let remote = space.remote_calls.take();
     let response =
         space.in_scope(slot, Scope::of(space.scope.database), |space| run_locally(space, words));
-    space.remote = remote;
+    space.remote_calls = remote;
     response
 }
 
@@ -73,7 +76,7 @@ pub(super) fn request_verbatim(
     slot: Slot,
     args: &[&[u8]],
 ) -> Result<Response, Failure> {
-    let slot = match space.remote.as_ref().and_then(|remote| remote.record_slots.as_ref()) {
+    let slot = match space.remote_calls.as_ref().and_then(|remote| remote.record_slots.as_ref()) {
         None => slot,
         Some(keepers) => match keepers.delegate_of(slot) {
             None => return Err(space.abort_step()),
@@ -82,7 +85,7 @@ pub(super) fn request_verbatim(
         },
     };
     let bytes = args.iter().map(|word| size_of::<u32>() + word.len()).sum();
-    space.remote.iter_mut().for_each(|remote| remote.request_bytes += bytes);
+    space.remote_calls.iter_mut().for_each(|remote| remote.request_bytes += bytes);
     space.check_working_memory(0)?;
     let mut request = Vec::new();
     Scope::of(space.scope.database).write(&mut request);
@@ -90,7 +93,7 @@ pub(super) fn request_verbatim(
     for word in args {
         push_argument(&mut request, word);
     }
-    let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
+    let remote = space.remote_calls.as_mut().expect("only a transaction across groups comes here");
     if !space.is_in_script {
         return Ok(remote.request(slot, &request)?.map(<[u8]>::to_vec));
     }

@@ -11,13 +11,13 @@ use crate::state::State;
 
 /// Validates a command's arguments by running it on an empty keyspace.
 pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
-    run_on(space, &mut State::new_scratch(space.tables().context()), |copies| {
+    run_on_scratch(space, &mut State::new_scratch(space.tables().context()), |copies| {
         copies.dispatch(args, &mut Reply::default())
     })
 }
 
 /// Runs `work` on the scratch tables in `state`, with the limits and database of `space`.
-pub(super) fn run_on<T>(
+pub(super) fn run_on_scratch<T>(
     space: &Keyspace<'_>,
     state: &mut State,
     work: impl FnOnce(&mut Keyspace<'_>) -> T,

@@ -13,7 +13,9 @@ use super::prepared::PrepareRecord;
 use crate::commands::describing::describe_all;
 use crate::state::transactions::transaction_of;
 
-pub(crate) fn collect(tables: &SlotTables) -> impl Iterator<Item = (Transaction, Trace)> {
+pub(crate) fn collect_txn_traces(
+    tables: &SlotTables,
+) -> impl Iterator<Item = (Transaction, Trace)> {
     tables.unfinished_records().flat_map(|(slots, is_prepared, record)| {
         let bytes = record.text().unwrap_or_default().bytes();
         let traces = if is_prepared {

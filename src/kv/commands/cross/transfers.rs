@@ -50,7 +50,7 @@ pub(crate) fn run_request(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut 
     space.in_scope(space.slot, call.scope, |space| match *call.args {
         [STORE_VALUE_REQUEST, key, times, form, value, ref command @ ..] => {
             let args = check(space, key, command)?;
-            let entry = decode(space, form, value)?;
+            let entry = decode_moved_value(space, form, value)?;
             store_moved_value(space, key, entry.as_ref(), times, args)
         }
         [REMOVE_SOURCE_REQUEST, key, ref command @ ..] => {
@@ -85,7 +85,11 @@ fn check<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Result<Ar
     Ok(Args { command: command.filter(is_store).ok_or(MALFORMED)?, all })
 }
 
-fn decode(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Option<Entry>, Failure> {
+fn decode_moved_value(
+    space: &mut Keyspace<'_>,
+    form: &[u8],
+    value: &[u8],
+) -> Result<Option<Entry>, Failure> {
     sunstar_meter::charge_bytes(30, value.len());
     match form {
         [] => Ok(None),

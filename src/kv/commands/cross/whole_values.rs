@@ -9,7 +9,7 @@ use sunstar_commands::Id;
 use sunstar_rdb::payload;
 
 use super::replies::{parse_bulk, parse_int};
-use super::requests::route;
+use super::requests::run_in_key_slot;
 use super::scratch_tables::check_syntax;
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, static_error};
@@ -40,7 +40,11 @@ pub(super) struct DumpedValue {
 }
 
 /// Handles `RENAME`, `RENAMENX` and `COPY`.
-pub(super) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn copy_or_rename(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let (from, to, moves) = (args[1], args[2], args.id() != Id::COPY);
     let (mut replaces, mut database) = (args.id() == Id::RENAME, space.scope.database);
     if !moves {
@@ -55,16 +59,16 @@ pub(super) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     }
     let is_taken = !replaces
         && space
-            .in_database(database, |space| route(space, &[b"EXISTS", to]))?
+            .in_database(database, |space| run_in_key_slot(space, &[b"EXISTS", to]))?
             .is_some_and(|it| parse_int(&it) > 0);
     let Some(value) = fetch_dump(space, from)? else { return Ok(()) };
     let copies = value.is_some() && !is_taken;
     match value {
         None if moves => return Err(static_error("ERR no such key")),
         Some(value) if copies => {
-            space.in_database(database, |space| store(space, to, Some(&value)))?;
+            space.in_database(database, |space| store_dumped_value(space, to, Some(&value)))?;
             if moves {
-                route(space, &[b"DEL", from])?;
+                run_in_key_slot(space, &[b"DEL", from])?;
             }
         }
         _ => {}
@@ -83,7 +87,8 @@ pub(super) fn fetch_dump(
     space: &mut Keyspace<'_>,
     key: &[u8],
 ) -> Result<Option<Option<DumpedValue>>, Failure> {
-    let response = route(space, &[b"DUMP", key])?.zip(route(space, &[b"PEXPIRETIME", key])?);
+    let response = run_in_key_slot(space, &[b"DUMP", key])?
+        .zip(run_in_key_slot(space, &[b"PEXPIRETIME", key])?);
     let ttl_ms = if space.rules().moves_lifetimes() { fetch_ttl(space, key)? } else { None };
     let has_deadlines =
         response.as_ref().and_then(|it| parse_bulk(&it.0)).is_some_and(payload::has_deadlines);
@@ -95,14 +100,18 @@ pub(super) fn fetch_dump(
     }))
 }
 
-pub(super) fn store(space: &mut Keyspace<'_>, key: &[u8], value: Option<&DumpedValue>) -> Outcome {
+pub(super) fn store_dumped_value(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    value: Option<&DumpedValue>,
+) -> Outcome {
     let Some(DumpedValue { payload, expires_at, ttl_ms, sent_at }) = value else {
-        return route(space, &[b"DEL", key]).map(drop);
+        return run_in_key_slot(space, &[b"DEL", key]).map(drop);
     };
     let postponed =
         sent_at.map(|sent_at| shift_deadlines(space, key, payload, sent_at)).transpose()?.flatten();
     let payload = postponed.as_ref().unwrap_or(payload);
-    route(
+    run_in_key_slot(
         space,
         &[b"RESTORE", key, Decimal::new(*expires_at).as_slice(), payload, b"REPLACE", b"ABSTTL"],
     )?;
@@ -113,17 +122,18 @@ pub(super) fn store(space: &mut Keyspace<'_>, key: &[u8], value: Option<&DumpedV
         (wanted - transit.min(wanted / TTL_LOSS_DIVISOR)..=wanted + transit, Decimal::new(wanted));
     match fetch_ttl(space, key)? {
         Some(..0) => {
-            route(space, &[b"RESTORE", key, text.as_slice(), payload, b"REPLACE"]).map(drop)
+            run_in_key_slot(space, &[b"RESTORE", key, text.as_slice(), payload, b"REPLACE"])
+                .map(drop)
         }
         Some(found) if !right.contains(&found) => {
-            route(space, &[b"PEXPIRE", key, text.as_slice()]).map(drop)
+            run_in_key_slot(space, &[b"PEXPIRE", key, text.as_slice()]).map(drop)
         }
         _ => Ok(()),
     }
 }
 
 fn fetch_ttl(space: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<i64>, Failure> {
-    Ok(route(space, &[b"PTTL", key])?.as_deref().map(parse_int))
+    Ok(run_in_key_slot(space, &[b"PTTL", key])?.as_deref().map(parse_int))
 }
 
 /// Re-encodes a `DUMP` payload with its field deadlines shifted to the clock of `key`'s slot; `None` if the clocks agree.
@@ -143,5 +153,5 @@ fn shift_deadlines(
 }
 
 fn clock_at(space: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<i64>, Failure> {
-    Ok(route(space, &[b"CLOCK", key])?.as_deref().map(parse_int))
+    Ok(run_in_key_slot(space, &[b"CLOCK", key])?.as_deref().map(parse_int))
 }

@@ -36,7 +36,7 @@ pub fn predict_requests(call: &[u8], keepers: Option<&Keepers>) -> Option<SlotPa
     let budget = Budget::new(DRY_RUN_MEMORY_LIMIT, &DRY_RUN_LIMITS, 0, 0);
     let bounds = CallContext { log_origin: LogOrigin::default(), limits: &DRY_RUN_LIMITS, budget };
     let mut space = Keyspace::for_write(&mut state, run_command, DRY_RUN_SLOT, bounds);
-    let remote = space.remote.insert(Box::default());
+    let remote = space.remote_calls.insert(Box::default());
     (remote.record_slots, remote.is_dry_run) = (keepers.cloned(), true);
     space.start_work_meter();
     let mut reply = space.new_client_reply(Vec::new());
@@ -46,6 +46,6 @@ pub fn predict_requests(call: &[u8], keepers: Option<&Keepers>) -> Option<SlotPa
     let is_limit = outcome.is_err_and(|it| it.is_limit());
     // Reset the thread's work meter, so that the gateway's other work does not inherit the dry run's small limit.
     meter::begin_call(u64::MAX);
-    let remote = space.remote.take().expect("it was put there");
+    let remote = space.remote_calls.take().expect("it was put there");
     (!is_limit && !remote.needs_primary_slot).then(|| remote.requests_by_first_use())
 }

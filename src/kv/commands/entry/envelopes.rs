@@ -30,7 +30,7 @@ pub(super) fn run_step(
         return Err(MALFORMED);
     }
     match *step {
-        StepCall::RunIfLocal(call) => local::run(space, call, reply),
+        StepCall::RunIfLocal(call) => local::run_in_one_group(space, call, reply),
         StepCall::LockPipeline(nonce, keys) if !rules.locks_keys() => {
             slot_locks::lock_available_keys(space, nonce, keys, reply)
         }
@@ -61,7 +61,7 @@ pub(super) fn run_step(
         StepCall::Resolve(it) if is_primary(it) => {
             write_answer(reply, &primary::resolve(space, &it))
         }
-        StepCall::Forget(it) if is_primary(it) => primary::forget(space, &it, reply),
+        StepCall::Forget(it) if is_primary(it) => primary::forget_decision(space, &it, reply),
         _ => Err(MALFORMED),
     }
 }

@@ -114,7 +114,7 @@ fn answer_read(
         step @ (StepCall::TrialRead(..) | StepCall::Malformed(Some(Step::Ask))),
     )) = &envelope
     {
-        let outcome = scratch::handle(&mut space, step, &mut reply);
+        let outcome = scratch::handle_queries(&mut space, step, &mut reply);
         return finish_read(&space, outcome, reply);
     }
     if named::has_missing_source(&space, call) {
@@ -136,7 +136,9 @@ fn answer_read(
         (Err(failure), _) => return finish_reply(&space, Err(failure), reply),
         (Ok(args), None) => args,
         (_, Some(StepCall::RunIfLocal(call))) => space.maybe_track_reads(call),
-        (_, Some(StepCall::Read(call) | StepCall::Version(call) | StepCall::ReadAge(call))) => call,
+        (_, Some(StepCall::Read(call) | StepCall::ReadVersion(call) | StepCall::ReadAge(call))) => {
+            call
+        }
         (_, Some(StepCall::ReadAfter { awaited_locks, call })) => {
             match awaited_locks.map_or(Ok(None), |awaited_locks| {
                 pipelines::check_earlier_locks(&space, awaited_locks)
@@ -156,8 +158,10 @@ fn answer_read(
     let mut outcome = match step {
         Some(StepCall::RunIfLocal(_)) => local::try_locally(&mut space, call, &mut reply).map(drop),
         Some(StepCall::ReadAge(_)) => peeking::read_age(&mut space, call, &mut reply),
-        Some(StepCall::Read(_)) => peeking::peek(&mut space, call, true, &mut reply),
-        Some(StepCall::Version(_)) => peeking::peek(&mut space, call, false, &mut reply),
+        Some(StepCall::Read(_)) => peeking::read_with_stamp(&mut space, call, true, &mut reply),
+        Some(StepCall::ReadVersion(_)) => {
+            peeking::read_with_stamp(&mut space, call, false, &mut reply)
+        }
         _ => call.run_with_dispatcher(run_command, &mut space, &mut reply),
     };
     if space.is_undoable() {

@@ -194,7 +194,7 @@ impl<'a> SortOptions<'a> {
             work::check_elements(source, window.len())?;
             let reverse = self.descending && source.kind() != Kind::Set;
             let ranks = if reverse { len - window.end..len - window.start } else { window };
-            return Ok(source.walk(ranks, reverse).map(text).collect());
+            return Ok(source.range_directed(ranks, reverse).map(text).collect());
         }
         work::check_elements(source, len)?;
         space.check_working_memory(len * ROW_BYTES)?;

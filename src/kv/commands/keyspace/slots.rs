@@ -220,7 +220,11 @@ pub(crate) fn swap_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 }
 
 /// Handles `KEYSSLOT n`: the first n keys.
-pub(crate) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn list_slot_keys(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let wanted = number::parse_u64(args[1]).ok_or(static_error("ERR Invalid number of keys"))?;
     let mut bytes = 0;
     let live = live_keys(space, space.slot, 0).take(usize::try_from(wanted).unwrap_or(usize::MAX));

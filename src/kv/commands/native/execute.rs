@@ -161,10 +161,13 @@ mod tests {
     use super::*;
 
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
-        run_with(Rules::NEWEST, operations)
+        run_with_rules(Rules::NEWEST, operations)
     }
 
-    fn run_with(rules: Rules, operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
+    fn run_with_rules(
+        rules: Rules,
+        operations: &[Operation<'_>],
+    ) -> (Vec<Outcome>, Option<Vec<u8>>) {
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
         tables.set_log_context(LogContext { rules, ..LogContext::default() });
         let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
@@ -176,7 +179,7 @@ mod tests {
     #[test]
     fn the_largest_value_fits_and_no_larger() {
         let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
-        let (outcomes, held) = run_with(
+        let (outcomes, held) = run_with_rules(
             ClusterVersion::THIRD.rules(),
             &[
                 Operation::Put { key, value: &value },

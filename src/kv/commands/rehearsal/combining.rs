@@ -18,7 +18,7 @@ use sunstar_store::slots::LogContext;
 use sunstar_store::table::{Entry, bytes_of};
 
 use super::format::{QUERY_RUN_ANY_SLOT, Response};
-use super::groups::query;
+use super::groups::encode_query;
 use super::run::{Trial, empty_state};
 use super::shipping::{ValueLocation, remove_source, store_value, transfer_value};
 use crate::calls::arguments::is_arg;
@@ -53,7 +53,7 @@ pub(super) fn run_multi_slot(
     reply: &mut Reply,
 ) -> Outcome {
     let (database, (sources, targets)) = (caller.scope.database, args.read_and_written_keys());
-    let state = empty_state(Rules::NEWEST, run.groups.time());
+    let state = empty_state(Rules::NEWEST, run.groups.timestamp());
     let mut workspace =
         MultiSlotExecutor { run, state, database, is_in_script: caller.is_in_script };
     let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
@@ -137,7 +137,7 @@ impl MultiSlotExecutor<'_> {
             Scope { database: target.database, is_across: true }.around(&call_of(args.all));
         run.groups.participant(run.groups.slot_of(sources[0])).keeps_scratch_copy = true;
         let mut replies =
-            run.query_scratch(sources, query(&[QUERY_RUN_ANY_SLOT, &[0; 8], &request]))?;
+            run.query_scratch(sources, encode_query(&[QUERY_RUN_ANY_SLOT, &[0; 8], &request]))?;
         reply.push_raw(&replies.pop().ok_or(MALFORMED)??);
         let parcel = transfer_value(run, &ValueLocation::Remote(sources[0], target), target.key)?;
         store_value(run, target, parcel, args)
@@ -194,7 +194,7 @@ impl MultiSlotExecutor<'_> {
         for key in targets {
             let entry = self.keyspace().entry(key).cloned();
             if entry.is_none() || is_written(entry.as_ref()) {
-                let location = ValueLocation::Local(entry, self.run.groups.time());
+                let location = ValueLocation::Local(entry, self.run.groups.timestamp());
                 let parcel = transfer_value(self.run, &location, key)?;
                 store_value(self.run, DatabaseKey { database: self.database, key }, parcel, args)?;
             }
@@ -222,7 +222,7 @@ impl MultiSlotExecutor<'_> {
 
     fn load_value(&mut self, key: &[u8]) -> Outcome {
         self.run.download_key(key)?;
-        let behind = self.run.groups.time().wrapping_sub(self.run.context(key).now_ms());
+        let behind = self.run.groups.timestamp().wrapping_sub(self.run.context(key).now_ms());
         if let Some(entry) = self.run.entry(self.database, key) {
             self.keyspace().store_copy(key, &entry, entry.expiry(), behind.cast_signed());
         }

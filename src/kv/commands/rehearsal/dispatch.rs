@@ -7,7 +7,7 @@ use sunstar_commands::{Command, Id};
 use super::combining::run_multi_slot;
 use super::fills::PushedKeys;
 use super::format::{CACHE_REPLY_CALL, CHECK_WATCH, GET_REPLY, Response};
-use super::groups::{Queries, ReadView, push_query, query};
+use super::groups::{Queries, ReadView, encode_query, push_query};
 use super::listing::KeyScanState;
 use super::run::Trial;
 use crate::calls::arguments::split_exec_args;
@@ -151,7 +151,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
     let remembered = with_run_state(space, |TrialRunState { run, .. }, _| -> Response {
-        let queries = [(run.groups.slot_of(key), query(&[GET_REPLY, key, token, sequence]))];
+        let queries = [(run.groups.slot_of(key), encode_query(&[GET_REPLY, key, token, sequence]))];
         let mut replies = run.groups.query(ReadView::Committed, queries.into())?;
         replies.pop().and_then(|mut it| it.1.pop()).ok_or(MALFORMED)?
     })?;

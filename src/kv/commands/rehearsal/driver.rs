@@ -11,7 +11,7 @@ use sunstar_base::{Micros, Rules, Slot, sources};
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
 use sunstar_txn::envelope::Envelope;
-use sunstar_txn::rehearsal::{Cue, Plan, SlotPayloads};
+use sunstar_txn::rehearsal::{CommitPlan, Cue, SlotPayloads};
 
 use super::dispatch::{TrialRunState, dispatch};
 use super::fills::PushedKeys;
@@ -220,9 +220,10 @@ fn validate_and_commit(
             && (is_planted(PlantedBug::RehearsalNotValidated)
                 || run.validate_reads().unwrap_or(false));
     }
-    let (signs, date, writers) = (run.read_sets(), run.groups.time(), run.groups.written.clone());
+    let (signs, date, writers) =
+        (run.read_sets(), run.groups.timestamp(), run.groups.written.clone());
     let parts = run.into_participants().into_prepare_bodies(signs);
-    link.await_gateway(Cue::Commit(Plan { parts, writers, closing, date, is_stale })).is_err()
+    link.await_gateway(Cue::Commit(CommitPlan { parts, writers, closing, date, is_stale })).is_err()
 }
 
 impl RunInput<'_> {
@@ -230,7 +231,8 @@ impl RunInput<'_> {
     fn run(&self, mut run: Trial) -> (TrialRunState, Result<Vec<u8>, Failure>) {
         meter::begin_call(u64::MAX);
         let begun = self.fetch_known_keys(&mut run);
-        let (mut copies, room) = (empty_state(Rules::NEWEST, run.groups.time()), run.free_bytes());
+        let (mut copies, room) =
+            (empty_state(Rules::NEWEST, run.groups.timestamp()), run.free_bytes());
         copies.remote_size_and_growth.0 = room as u64;
         let limits = run.groups.limits;
         let mut space = keyspace_on(&mut copies, dispatch, room);

@@ -79,11 +79,11 @@ pub(super) struct KeySummary {
     pub(super) skew_ms: i64,
     pub(super) db_mask: u16,
     /// The key's whole values by database, if they fit the requested size.
-    pub(super) values: Vec<(u8, Chunk)>,
+    pub(super) values: Vec<(u8, ValueChunk)>,
 }
 
 /// A whole value, or one chunk of a large value, as sent between a slot and the gateway.
-pub(super) struct Chunk {
+pub(super) struct ValueChunk {
     pub(super) expiry: u64,
     /// The flags that identify the chunk's encoding.
     pub(super) flags: u8,
@@ -191,7 +191,7 @@ impl KeySummary {
         }
         if all.size <= bytes_max {
             let parts =
-                entries.iter().map(|&(at, it)| (at, Chunk::new(it, DiffCursor::default()).0));
+                entries.iter().map(|&(at, it)| (at, ValueChunk::new(it, DiffCursor::default()).0));
             all.values.extend(parts.filter(|(_, part)| part.is_last));
         }
         all
@@ -218,14 +218,14 @@ impl KeySummary {
         let [hash, removal_hash, from, to, size, skew_ms] = take_words(bytes)?;
         let (db_mask, mut values) = (u16::from_le_bytes(take(bytes)?), Vec::new());
         while let Some([database]) = take(bytes) {
-            values.push((database, Chunk::take(bytes)?));
+            values.push((database, ValueChunk::take(bytes)?));
         }
         let (validity, skew_ms) = ([from, to], skew_ms.cast_signed());
         Some(Self { hash, removal_hash, validity, size, skew_ms, db_mask, values })
     }
 }
 
-impl Chunk {
+impl ValueChunk {
     /// Returns the chunk of a value at position `at`, and the position of the next chunk.
     pub(super) fn new(entry: &Entry, at: DiffCursor) -> (Self, Option<DiffCursor>) {
         let (form, bytes, next) = entry.encode_part(None, at, VALUE_CHUNK_BYTES);

@@ -56,8 +56,8 @@ pub(super) struct Participants {
     /// The slots that have writes, in the order of their first write.
     pub(super) written: Vec<Slot>,
     /// The run's timestamp, and the reference clock against which other slots' clocks are compared.
-    time: Option<(u64, ClockSample)>,
-    pub(super) bytes: usize,
+    timestamp: Option<(u64, ClockSample)>,
+    pub(super) write_bytes: usize,
     /// The strictest per-call limits that the groups have reported.
     pub(super) limits: Limits,
     /// The ID of the most recently allocated scratch copy.
@@ -111,15 +111,15 @@ impl Participants {
     /// Creates the participant set for a new attempt. `number`: the count of earlier attempts.
     pub(super) fn new(link: GatewayLink, config: RehearsalConfig, retries: u32) -> Self {
         let last_copy_id = content_hash::of_words(config.nonce, &[retries.into()]);
-        let (by_slot, written, time, bytes, is_stale) = Default::default();
+        let (by_slot, written, timestamp, write_bytes, is_stale) = Default::default();
         let limits = Limits { work_max: u64::MAX, ..Limits::STANDARD };
         Self {
             link,
             config,
             by_slot,
             written,
-            time,
-            bytes,
+            timestamp,
+            write_bytes,
             limits,
             last_copy_id,
             retries,
@@ -151,17 +151,17 @@ impl Participants {
             self.by_slot.get(&self.config.primary_slot).and_then(|it| it.clock).or(clocks().next());
         let first = first.expect("a slot was asked");
         let dates = clocks().filter(|it| it.agrees_with(first)).map(|it| it.unix_ms);
-        self.time.insert((dates.max().unwrap_or(first.unix_ms), first)).0
+        self.timestamp.insert((dates.max().unwrap_or(first.unix_ms), first)).0
     }
 
-    pub(super) fn time(&self) -> u64 {
-        self.time.map_or(0, |(date, _)| date)
+    pub(super) fn timestamp(&self) -> u64 {
+        self.timestamp.map_or(0, |(date, _)| date)
     }
 
     /// Returns the context of commands in a slot whose time is `offset` milliseconds ahead of that of `slot`.
     pub(super) fn context(&self, slot: Slot, offset: i64) -> ExecutionContext {
         let own = self.by_slot.get(&slot).and_then(|it| it.clock);
-        let (date, ahead) = own.zip(self.time).map_or((0, 0), |(own, (date, first))| {
+        let (date, ahead) = own.zip(self.timestamp).map_or((0, 0), |(own, (date, first))| {
             (if own.agrees_with(first) { date } else { own.unix_ms }, own.wall_offset_ms - offset)
         });
         // Each slot numbers its writes from 0, so with one seed all slots would draw the same numbers.
@@ -172,7 +172,7 @@ impl Participants {
     /// Returns how many milliseconds after the run's timestamp `slot` was last read. 0 if a retry would not help, or if
     /// locks rule out concurrent writes.
     pub(super) fn read_lag_ms(&self, slot: Slot) -> u64 {
-        if self.time.is_none() || self.has_ranges() || self.retries >= TIMESTAMP_RETRIES_MAX {
+        if self.timestamp.is_none() || self.has_ranges() || self.retries >= TIMESTAMP_RETRIES_MAX {
             return 0;
         }
         self.by_slot
@@ -190,7 +190,7 @@ impl Participants {
     ) {
         let own = self.by_slot.entry(slot).or_default();
         self.written.extend((own.write_count == 0).then_some(slot));
-        self.bytes += size_of::<u32>() + request.len();
+        self.write_bytes += size_of::<u32>() + request.len();
         push_argument(&mut own.writes, request);
         own.writes_digest =
             own.writes_digest.wrapping_add(digest_of_write(digest_of(request), reply));
@@ -253,7 +253,8 @@ impl Participants {
     }
 
     fn exchange(&mut self, target: ReadView, queries: Queries) -> Result<Vec<QueryBatch>, Failure> {
-        let mut all: Vec<_> = queries.into_iter().map(|it| self.begin(target, it)).collect();
+        let mut all: Vec<_> =
+            queries.into_iter().map(|it| self.begin_exchange(target, it)).collect();
         let fragment_max = self.config.call_bytes_max.saturating_sub(ENVELOPE_BYTES).max(1);
         let mut open: Vec<_> = all.iter_mut().collect();
         while !open.is_empty() {
@@ -299,7 +300,11 @@ impl Participants {
     }
 
     /// Starts the exchange with one slot, prepending the loads and writes that its scratch copy lacks.
-    fn begin(&mut self, target: ReadView, (slot, mut queries): (Slot, Vec<u8>)) -> QueryBatch {
+    fn begin_exchange(
+        &mut self,
+        target: ReadView,
+        (slot, mut queries): (Slot, Vec<u8>),
+    ) -> QueryBatch {
         self.last_copy_id = self.last_copy_id.wrapping_add(1);
         let (context, fresh) = (self.context(slot, 0), (self.last_copy_id, 0));
         let (own, is_copy) = (self.participant(slot), target == ReadView::Scratch);
@@ -355,7 +360,7 @@ pub(super) fn push_query(queries: &mut Vec<u8>, words: &[&[u8]]) {
     push_argument(queries, &call_of(words));
 }
 
-pub(super) fn query(words: &[&[u8]]) -> Vec<u8> {
+pub(super) fn encode_query(words: &[&[u8]]) -> Vec<u8> {
     call_of([call_of(words)])
 }
 

@@ -13,7 +13,7 @@ use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::rehearsal::Cue;
 
 use super::format::{LIST_KEYS, QUERY_RUN_COMMAND};
-use super::groups::{Queries, ReadView, query};
+use super::groups::{Queries, ReadView, encode_query};
 use super::run::{Trial, empty_state};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
@@ -74,7 +74,7 @@ impl KeyScanState {
             return run.check_memory(0);
         }
         let ordinal = caller.random_below(usize::MAX) as u64;
-        let queries = query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), &request]);
+        let queries = encode_query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), &request]);
         let queries: Queries = firsts.into_iter().map(|first| (first, queries.clone())).collect();
         let replies = run.groups.query(ReadView::Scratch, queries)?.into_iter().flat_map(|it| it.1);
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
@@ -128,7 +128,8 @@ impl KeyScanState {
         run.evict_keys(CACHED_KEYS_MAX);
         let head = [LIST_KEYS, &cursor.to_le_bytes(), &self.scanned.to_le_bytes(), &[database]];
         let slot = run.groups.query_slot(pages::split_cursor(cursor).0);
-        let (mut replies, _) = run.groups.query_scratch(slot, query(&[&head, options].concat()))?;
+        let (mut replies, _) =
+            run.groups.query_scratch(slot, encode_query(&[&head, options].concat()))?;
         let response = replies.pop().ok_or(MALFORMED)??;
         let mut rest = &response[..];
         self.next_cursor = take_word(&mut rest).ok_or(MALFORMED)?;

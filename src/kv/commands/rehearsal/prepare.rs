@@ -68,7 +68,7 @@ pub(crate) fn prepare(
         return validate_and_finish(space, proposal, prepared, &plans, None, reply);
     };
     prepared.remove(space);
-    participant::store(space, &prepared, 0..0)?;
+    participant::store_prepare_record(space, &prepared, 0..0)?;
     let is_staged = stage_value_chunk(space, proposal.transaction.nonce, head, flags, part)?;
     write_answer(reply, &Answer::Receipt(if is_staged { &[] } else { KEYS_CHANGED }))
 }
@@ -147,7 +147,7 @@ fn validate_and_finish(
     proposal.begin_answer(&Answer::Receipt(if is_same { &[] } else { KEYS_CHANGED }), reply);
     proposal.end_answer(space, &prepared, validity, reply);
     space.adds_data = brings_data;
-    participant::store(space, &prepared, before..before + growth)
+    participant::store_prepare_record(space, &prepared, before..before + growth)
 }
 
 /// Appends a chunk to a value being uploaded. Returns false if the transaction was aborted and earlier chunks are gone.

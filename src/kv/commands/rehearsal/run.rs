@@ -20,10 +20,10 @@ use sunstar_txn::encoding::take_word;
 
 use super::cache::KeyValues;
 use super::format::{
-    Chunk, KEY_INFO, KeySummary, QUERY_CHECK_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY,
-    QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK, Response, VALUE_CHUNK_BYTES, hash_key,
+    KEY_INFO, KeySummary, QUERY_CHECK_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY, QUERY_RUN_COMMAND,
+    QUERY_VALUE_CHUNK, Response, VALUE_CHUNK_BYTES, ValueChunk, hash_key,
 };
-use super::groups::{Participants, Queries, ReadView, push_query, query};
+use super::groups::{Participants, Queries, ReadView, encode_query, push_query};
 use super::read_ahead::ReadAhead;
 use super::scratch::execute_request;
 use crate::api::allowance::{Budget, SizeLimit};
@@ -154,7 +154,7 @@ impl Trial {
 
     pub(super) fn free_bytes(&self) -> usize {
         let copies = size(self.copies.tables.memory());
-        let writes = WRITE_MEMORY_FACTOR * self.groups.bytes;
+        let writes = WRITE_MEMORY_FACTOR * self.groups.write_bytes;
         self.groups.link.update_memory(copies + self.key_bytes + self.reply_bytes + writes)
     }
 
@@ -415,7 +415,7 @@ impl Trial {
     fn execute_remotely(&mut self, keys: &[&[u8]], request: &[u8], writes: bool) -> Response {
         let (slot, ordinal) =
             (self.groups.slot_of(keys[0]), self.next_rng_position(keys[0], writes));
-        let mut queries = query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), request]);
+        let mut queries = encode_query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), request]);
         for key in keys {
             self.key_info_mut(key).remote_cost.iter_mut().for_each(|(_, rounds)| *rounds += 1);
             if writes {
@@ -491,16 +491,17 @@ impl Trial {
         source: &[u8],
         DatabaseKey { database, key }: DatabaseKey<'_>,
         is_first: bool,
-    ) -> Result<Option<(Chunk, u64)>, Failure> {
+    ) -> Result<Option<(ValueChunk, u64)>, Failure> {
         let slot = self.groups.slot_of(source);
         if is_first {
             self.queue_key_loads(&[source]);
         }
-        let (mut replies, scratch) =
-            self.groups.query_scratch(slot, query(&[QUERY_VALUE_CHUNK, key, &[database]]))?;
+        let (mut replies, scratch) = self
+            .groups
+            .query_scratch(slot, encode_query(&[QUERY_VALUE_CHUNK, key, &[database]]))?;
         let response = replies.pop().ok_or(MALFORMED)??;
         let mut rest = &response[..];
-        let part = Chunk::take(&mut rest);
+        let part = ValueChunk::take(&mut rest);
         self.groups.retain_scratch(slot, part.as_ref().filter(|it| !it.is_last).map(|_| scratch));
         Ok(part.map(|part| (part, take_word(&mut rest).unwrap_or(0))))
     }
@@ -509,7 +510,7 @@ impl Trial {
     pub(super) fn download_key(&mut self, key: &[u8]) -> Outcome {
         let Some(cost) = self.remote_size(key) else { return Ok(()) };
         self.check_memory(size(cost))?;
-        let described = query(&[KEY_INFO, key, &(VALUE_CHUNK_BYTES as u64).to_le_bytes()]);
+        let described = encode_query(&[KEY_INFO, key, &(VALUE_CHUNK_BYTES as u64).to_le_bytes()]);
         let response = self.query_scratch(&[key], described)?.pop().ok_or(MALFORMED)??;
         let found = KeySummary::decode(&response).ok_or(MALFORMED)?;
         self.update_copy(key, &found)?;
@@ -556,7 +557,7 @@ impl Trial {
         }
     }
 
-    fn put_chunk(&mut self, key: &[u8], database: u8, part: &Chunk) -> Outcome {
+    fn put_chunk(&mut self, key: &[u8], database: u8, part: &ValueChunk) -> Outcome {
         run_unmetered(|| {
             let form = Format::validate(part.flags, &part.bytes).ok_or(MALFORMED)?;
             let name = Name { database, ..Name::of_key(key) };

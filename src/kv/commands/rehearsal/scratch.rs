@@ -18,9 +18,9 @@ use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::envelope::{SlotExtent, StepCall};
 
 use super::format::{
-    CHECK_WATCH, Chunk, GET_REPLY, KEY_INFO, KeySummary, LIST_KEYS, QUERY_CHECK_KEY,
-    QUERY_FETCH_KEY, QUERY_LOAD_KEY, QUERY_LOAD_STAGED, QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND,
-    QUERY_VALUE_CHUNK, QueryHeader, REPLAY, ReplyHeader, Response, hash_key, write_response,
+    CHECK_WATCH, GET_REPLY, KEY_INFO, KeySummary, LIST_KEYS, QUERY_CHECK_KEY, QUERY_FETCH_KEY,
+    QUERY_LOAD_KEY, QUERY_LOAD_STAGED, QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK,
+    QueryHeader, REPLAY, ReplyHeader, Response, ValueChunk, hash_key, write_response,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
@@ -52,7 +52,11 @@ struct QueryHandler<'a> {
 }
 
 /// Validates and answers a batch of queries (`ASK`) from a gateway's trial run.
-pub(crate) fn handle(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn handle_queries(
+    space: &mut Keyspace<'_>,
+    step: &StepCall<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     if !space.rules().has_rehearsals() {
         return Err(unknown_command(&[b"ASK"]));
     }
@@ -279,7 +283,7 @@ impl QueryHandler<'_> {
         let (at, mut bytes) = (self.scratch.export_position.take().unwrap_or_default(), Vec::new());
         let mut entries = self.tables(space).find_in_dbs(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
-        let found = entry.map(|entry| (Chunk::new(entry, at), bytes_of(entry).actual));
+        let found = entry.map(|entry| (ValueChunk::new(entry, at), bytes_of(entry).actual));
         drop(entries);
         if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);

@@ -7,7 +7,7 @@ use sunstar_store::table::records::staged_value_name;
 use sunstar_store::table::{Entry, bytes_of};
 use sunstar_txn::rehearsal::Cue;
 
-use super::format::{Chunk, PREPARE_CHUNK_TAG, QUERY_LOAD_STAGED};
+use super::format::{PREPARE_CHUNK_TAG, QUERY_LOAD_STAGED, ValueChunk};
 use super::groups::{STALE_RUN_ERROR, push_query};
 use super::run::{Trial, run_unmetered};
 use crate::calls::failure::Failure;
@@ -49,8 +49,10 @@ pub(super) fn transfer_value(
         let is_first = parcel.encoding.is_empty();
         let (part, now_ms) = match source {
             ValueLocation::Local(entry, now_ms) => {
-                let found =
-                    entry.as_ref().zip(at).map(|(it, at)| run_unmetered(|| Chunk::new(it, at)));
+                let found = entry
+                    .as_ref()
+                    .zip(at)
+                    .map(|(it, at)| run_unmetered(|| ValueChunk::new(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
                 (found.map(|it| it.0).zip(entry.as_ref().map(|it| bytes_of(it).actual)), *now_ms)
             }
@@ -58,7 +60,9 @@ pub(super) fn transfer_value(
                 (run.fetch_value_chunk(key, *name, is_first)?, run.context(key).now_ms())
             }
         };
-        let Some((Chunk { expiry, flags, is_last, bytes }, cost)) = part else { return Ok(parcel) };
+        let Some((ValueChunk { expiry, flags, is_last, bytes }, cost)) = part else {
+            return Ok(parcel);
+        };
         sunstar_meter::charge_bytes(0, bytes.len());
         (parcel.clock_and_expiry, parcel.total_bytes) =
             ([now_ms, expiry], parcel.total_bytes + bytes.len() as u64);

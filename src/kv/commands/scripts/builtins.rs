@@ -18,7 +18,7 @@ pub(crate) fn run_builtin(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
         Id::SELECT => select,
         Id::TIME => time,
         Id::WAIT | Id::WAITAOF => wait,
-        _ => everywhere::run,
+        _ => everywhere::run_keyspace_command,
     };
     handler(space, args, reply)
 }
@@ -68,7 +68,7 @@ fn select(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 /// Handles `TIME`: replies with the log entry's timestamp, which is constant while the script runs.
 fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.remote.iter_mut().for_each(|remote| remote.has_read_clock = true);
+    space.remote_calls.iter_mut().for_each(|remote| remote.has_read_clock = true);
     let millis = space.unix_ms();
     reply.array(2);
     reply.bulk((millis / 1_000).to_string().as_bytes());

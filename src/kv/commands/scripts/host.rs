@@ -99,7 +99,7 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
     }
 
     fn logs(&self) -> bool {
-        self.space.remote.as_ref().is_none_or(|remote| !remote.has_guessed())
+        self.space.remote_calls.as_ref().is_none_or(|remote| !remote.has_guessed())
     }
 
     fn take_credit(&mut self) -> Option<LimitIncrease> {
@@ -166,7 +166,7 @@ impl ScriptHost<'_, '_> {
 
     fn resolve_command<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, CallError> {
         let rules = self.space.rules();
-        let named = Command::named(all[0]).filter(|command| self.space.supports(command));
+        let named = Command::named(all[0]).filter(|command| self.space.supports_command(command));
         let named = named.map(|command| command.resolve_subcommand(all.get(1).copied()));
         let command = match named.map(|command| (command, command.in_scripts)) {
             Some((command, _))

@@ -42,7 +42,7 @@ pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), 
     for name in new {
         let source = space.script_sources[&name].clone();
         if space.is_in_log_entry() {
-            space.state_mut().sources.insert(name, source);
+            space.state_mut().script_sources.insert(name, source);
         } else {
             space.state().read_script_sources.borrow_mut().insert(name, source);
         }
@@ -54,5 +54,5 @@ fn find_source(space: &Keyspace<'_>, name: &Name) -> Option<Rc<[u8]>> {
     let state = space.state();
     let of_reads =
         || state.read_script_sources.borrow().get(name).filter(|_| !space.is_in_log_entry());
-    state.sources.get(name).or_else(of_reads)
+    state.script_sources.get(name).or_else(of_reads)
 }

@@ -64,8 +64,8 @@ pub(crate) fn handle_read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
 /// Handles `REGISTRY`, which stores and deletes scripts and function libraries.
 pub(crate) fn handle_write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args[1..] {
-        [b"KEEP", source] => return store(space, LOADED_SCRIPTS_RECORD, source, reply),
-        [b"CACHE", source] => return store(space, EVAL_SCRIPTS_RECORD, source, reply),
+        [b"KEEP", source] => return store_script(space, LOADED_SCRIPTS_RECORD, source, reply),
+        [b"CACHE", source] => return store_script(space, EVAL_SCRIPTS_RECORD, source, reply),
         [b"FORGET"] => {
             space.record_cursor(LOADED_SCRIPTS_RECORD).remove();
             space.record_cursor(EVAL_SCRIPTS_RECORD).remove();
@@ -94,7 +94,12 @@ pub(crate) fn handle_write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     Ok(())
 }
 
-fn store(space: &mut Keyspace<'_>, record: &[u8], source: &[u8], reply: &mut Reply) -> Outcome {
+fn store_script(
+    space: &mut Keyspace<'_>,
+    record: &[u8],
+    source: &[u8],
+    reply: &mut Reply,
+) -> Outcome {
     if source.len() > VALUE_MAX {
         return Err(Failure::TooLarge);
     }
@@ -136,13 +141,16 @@ fn add_libraries(
             if !names.insert(library[0]) {
                 return Err(formatted(format!(
                     "ERR Library {quote}{}{quote} already exists",
-                    escape(library[0])
+                    escape_name(library[0])
                 )));
             }
             if let Some(name) =
                 library[2..].iter().find(|it| !functions.insert(it.to_ascii_lowercase()))
             {
-                return Err(formatted(format!("ERR Function {} already exists", escape(name))));
+                return Err(formatted(format!(
+                    "ERR Function {} already exists",
+                    escape_name(name)
+                )));
             }
         }
         Ok(())
@@ -184,6 +192,6 @@ fn decode_library(bytes: &[u8]) -> Result<Library<'_>, Failure> {
     arguments_of(bytes).filter(|parts| parts.len() > 2).ok_or(SYNTAX)
 }
 
-fn escape(name: &[u8]) -> String {
+fn escape_name(name: &[u8]) -> String {
     name.escape_ascii().take(128).map(char::from).collect()
 }

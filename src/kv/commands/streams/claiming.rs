@@ -54,7 +54,8 @@ pub(super) fn xclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 
 /// Handles `XAUTOCLAIM key group consumer idle start [COUNT count] [JUSTID]`.
 pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (mut claim, first) = (ClaimOptions::from_args(args)?, ids::bound(args[5], End::First)?);
+    let (mut claim, first) =
+        (ClaimOptions::from_args(args)?, ids::parse_bound(args[5], End::First)?);
     let count = claim.read_count(&args[6..])?;
     let (stream, date) = (space.collection(args[1], Stream)?, space.unix_ms());
     let group = lookup::consumer_group(&stream, args)?;

@@ -38,11 +38,11 @@ struct Delivery<'a> {
     /// The ID after which the consumer's own pending entries are read; `None` for `>`.
     after_id: Option<StreamId>,
     /// The IDs of pending entries that are delivered again, and of new entries.
-    resent: Vec<StreamId>,
+    redelivered_ids: Vec<StreamId>,
     new: Vec<StreamId>,
     /// The encoded entries selected so far, and their count. A read of pending entries includes deleted ones.
     entries: Reply,
-    count: usize,
+    entry_count: usize,
     /// The milliseconds until the next pending entry has been idle long enough to be claimed.
     idle_in_ms: Option<u64>,
 }
@@ -131,8 +131,17 @@ impl<'a> GroupReader<'a> {
         id: &[u8],
     ) -> Result<Delivery<'a>, Failure> {
         let (group, after_id) = (self.find_group(space, key)?, history_after(id)?);
-        let (resent, new, entries) = (Vec::new(), Vec::new(), Reply::default());
-        Ok(Delivery { key, group, after_id, resent, new, entries, count: 0, idle_in_ms: None })
+        let (redelivered_ids, new, entries) = (Vec::new(), Vec::new(), Reply::default());
+        Ok(Delivery {
+            key,
+            group,
+            after_id,
+            redelivered_ids,
+            new,
+            entries,
+            entry_count: 0,
+            idle_in_ms: None,
+        })
     }
 
     fn find_group(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Group, Failure> {
@@ -161,10 +170,10 @@ impl<'a> GroupReader<'a> {
             self.select_idle(&stream, share)?;
             self.select_new(&stream, share)?;
         }
-        let is_shown = share.count > 0 || share.after_id.is_some();
+        let is_shown = share.entry_count > 0 || share.after_id.is_some();
         if is_shown {
             found.bulk(share.key);
-            found.array(share.count);
+            found.array(share.entry_count);
             found.push_raw(&std::mem::take(&mut share.entries).bytes_from(0));
         }
         found.check_size().map(|()| is_shown)
@@ -187,7 +196,7 @@ impl<'a> GroupReader<'a> {
         {
             let fields = entries.fields(id);
             share.write((id, fields), None)?;
-            share.resent.extend(fields.map(|_| id));
+            share.redelivered_ids.extend(fields.map(|_| id));
         }
         Ok(())
     }
@@ -208,7 +217,7 @@ impl<'a> GroupReader<'a> {
             if let Some(fields) = entries.fields(id) {
                 let count = share.group.delivery(stream, id).map_or(0, |it| it.count);
                 share.write((id, Some(fields)), Some([idle_ms, count]))?;
-                share.resent.push(id);
+                share.redelivered_ids.push(id);
             }
         }
         Ok(())
@@ -229,7 +238,7 @@ impl<'a> GroupReader<'a> {
     /// Returns whether another entry fits the reply. Free memory matters only through `reply_budget`, because a
     /// cross-group transaction runs the command twice and needs the same result.
     fn has_capacity(&self, share: &Delivery<'_>) -> bool {
-        share.count < self.query.limit
+        share.entry_count < self.query.limit
             && share.entries.len() < self.query.bytes_max(self.reply_budget)
     }
 
@@ -240,7 +249,7 @@ impl<'a> GroupReader<'a> {
             share.group,
             |member, stream| {
                 let delivery = member.first_delivery();
-                member.group.update(stream, &share.resent, &mut |_, _, old| {
+                member.group.update(stream, &share.redelivered_ids, &mut |_, _, old| {
                     old.map_or(Update::Keep, |old| redelivery_update(old, delivery))
                 });
                 if !share.new.is_empty() {
@@ -252,7 +261,7 @@ impl<'a> GroupReader<'a> {
                 }
                 let pending = if self.query.no_ack { &[][..] } else { &share.new };
                 member.group.update(stream, pending, &mut |_, _, _| Update::Set(delivery));
-                if share.after_id.is_none() && share.resent.len() + pending.len() > 0 {
+                if share.after_id.is_none() && share.redelivered_ids.len() + pending.len() > 0 {
                     member.mark_active();
                 }
             },
@@ -268,7 +277,7 @@ impl Delivery<'_> {
         past: Option<[u64; 2]>,
     ) -> Outcome {
         let reply = &mut self.entries;
-        self.count += 1;
+        self.entry_count += 1;
         reply.array(if past.is_some() { 4 } else { 2 });
         replies::write_id(id, reply);
         replies::write_fields(fields, reply)?;

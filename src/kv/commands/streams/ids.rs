@@ -56,7 +56,7 @@ pub(super) fn parse_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
 }
 
 /// Parses one end of an ID range into an inclusive bound.
-pub(super) fn bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
+pub(super) fn parse_bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
     let (name, sequence, inward) = match end {
         End::First => ("start", 0, 1),
         End::Last => ("end", u64::MAX, -1),

@@ -15,7 +15,11 @@ use crate::calls::{Args, Outcome, work};
 /// The default `COUNT` of `XINFO STREAM FULL`: the number of entries in each list of the reply.
 const DEFAULT_COUNT: usize = 10;
 
-pub(super) fn consumers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xinfo_consumers(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let (stream, date) = (existing_stream(space, args)?, space.unix_ms());
     let group = group_of_subcommand(&stream, args)?;
     let since = |time_ms| date.saturating_sub(time_ms).cast_signed();
@@ -74,7 +78,7 @@ pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     field("groups", reply).count(stream.group_count());
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
         match stream.entries_in(stream.entry_ranks(), reverse).next() {
-            Some(entry) => replies::entry(entry, field(name, reply))?,
+            Some(entry) => replies::write_entry(entry, field(name, reply))?,
             None => field(name, reply).null(),
         }
     }
@@ -94,7 +98,7 @@ impl FullReport<'_> {
         let (stream, ranks) = (self.stream, self.stream.entry_ranks());
         field("entries", reply).array(ranks.len().min(self.entries_max));
         let mut entries = stream.entries_in(ranks, false).take(self.entries_max);
-        entries.try_for_each(|entry| replies::entry(entry, reply))?;
+        entries.try_for_each(|entry| replies::write_entry(entry, reply))?;
         field("groups", reply).array(stream.group_count());
         stream.groups().try_for_each(|(name, group)| self.write_group(name, &group, reply))
     }

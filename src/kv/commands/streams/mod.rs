@@ -47,7 +47,7 @@ pub(super) const fn handler(id: StreamCommand) -> Handler {
         StreamCommand::XGROUP_DELCONSUMER => groups::delete_consumer,
         StreamCommand::XGROUP_DESTROY => groups::destroy,
         StreamCommand::XGROUP_SETID => groups::set_id,
-        StreamCommand::XINFO_CONSUMERS => info::consumers,
+        StreamCommand::XINFO_CONSUMERS => info::xinfo_consumers,
         StreamCommand::XINFO_GROUPS => info::xinfo_groups,
         StreamCommand::XINFO_STREAM => info::xinfo_stream,
         StreamCommand::XLEN => reading::xlen,

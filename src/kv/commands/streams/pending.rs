@@ -28,7 +28,7 @@ pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     let filter = (args.len() > 3).then(|| PendingFilter::parse(&args.all[3..])).transpose()?;
     let stream = space.look_up_collection(args[1], Stream)?;
     let group = lookup::consumer_group(&stream, args)?;
-    let Some(filter) = filter else { return summarise(&stream, &group, space.rules(), reply) };
+    let Some(filter) = filter else { return write_summary(&stream, &group, space.rules(), reply) };
     let (date, mut rows, mut count) = (space.unix_ms(), space.inner_reply(Vec::new()), 0);
     let mut candidates =
         filter.candidates(&stream, group, date).take_while(|it| it.0 <= filter.last_id);
@@ -52,7 +52,12 @@ pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     reply.check_size()
 }
 
-fn summarise(stream: &Collection<'_>, group: &Group, rules: Rules, reply: &mut Reply) -> Outcome {
+fn write_summary(
+    stream: &Collection<'_>,
+    group: &Group,
+    rules: Rules,
+    reply: &mut Reply,
+) -> Outcome {
     reply.array(4);
     replies::write_number(group.pending_count(stream), reply);
     let first = group.pending_from_id(stream, StreamId::ZERO).next();
@@ -91,7 +96,7 @@ impl<'a> PendingFilter<'a> {
         let [first_id, last_id, entries_max, rest @ ..] = rest else { return Err(SYNTAX) };
         let entries_max = abs_usize(parse_int(entries_max)?.max(0));
         let (first_id, last_id) =
-            (ids::bound(first_id, End::First)?, ids::bound(last_id, End::Last)?);
+            (ids::parse_bound(first_id, End::First)?, ids::parse_bound(last_id, End::Last)?);
         Ok(Self { min_idle_ms, first_id, last_id, entries_max, consumer: rest.first().copied() })
     }
 

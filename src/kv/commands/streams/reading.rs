@@ -27,7 +27,7 @@ pub(super) fn xlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (reverse, mut count) = (args.id() == Id::XREVRANGE, usize::MAX);
     let (first, last) = if reverse { (args[3], args[2]) } else { (args[2], args[3]) };
-    let (first, last) = (ids::bound(first, End::First)?, ids::bound(last, End::Last)?);
+    let (first, last) = (ids::parse_bound(first, End::First)?, ids::parse_bound(last, End::Last)?);
     for option in args[4..].chunks(2) {
         match *option {
             [word, given] if is_arg(word, "COUNT") => count = abs_usize(parse_int(given)?.max(0)),
@@ -41,7 +41,10 @@ pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     } else {
         reply.array(count.min(ranks.len()));
     }
-    stream.entries_in(ranks, reverse).take(count).try_for_each(|entry| replies::entry(entry, reply))
+    stream
+        .entries_in(ranks, reverse)
+        .take(count)
+        .try_for_each(|entry| replies::write_entry(entry, reply))
 }
 
 /// Handles `XREAD`. Clients resume from the last ID received, so a long reply is truncated rather than rejected.
@@ -64,7 +67,7 @@ pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         while entries.len() < bytes_max
             && let Some(entry) = newer.next()
         {
-            replies::entry(entry, &mut entries)?;
+            replies::write_entry(entry, &mut entries)?;
             count += 1;
         }
         if count > 0 {

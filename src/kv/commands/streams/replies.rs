@@ -10,7 +10,7 @@ pub(super) fn write_id(id: StreamId, reply: &mut Reply) {
     reply.bulk(id.write_text(&mut [0; StreamId::TEXT_MAX]));
 }
 
-pub(super) fn entry(entry: StreamEntry<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn write_entry(entry: StreamEntry<'_>, reply: &mut Reply) -> Outcome {
     reply.array(2);
     write_id(entry.id, reply);
     write_fields(Some(entry.fields), reply)

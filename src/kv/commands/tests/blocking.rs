@@ -19,7 +19,7 @@ fn push_serves_oldest_waiters_and_removes_their_records() {
         assert_blocks(&mut host, step);
     }
     assert_blocks(&mut host, "RENEW 1 BLPOP {t}b {t}a 0");
-    let mut host = host.restored();
+    let mut host = host.clone_via_snapshot();
     host.assert_replies("BLOCK CANCEL 2 BLPOP {t}a 0 => +CANCELLED\nRPUSH {t}a x y => :2");
     assert_eq!(host.machine.take_wakeups().len(), 2);
     host.assert_replies(

@@ -8,7 +8,7 @@ use crate::{PieceSummary, SlotContent, SlotPieces};
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// Runs a command with the numbers of a range as further arguments.
-fn fill(host: &mut Host, command: &str, numbers: std::ops::Range<u32>) -> String {
+fn send_with_numbers(host: &mut Host, command: &str, numbers: std::ops::Range<u32>) -> String {
     let words = command.split(' ').map(String::from).chain(numbers.map(|it| it.to_string()));
     host.call(&words.collect::<Vec<_>>())
 }
@@ -21,7 +21,11 @@ fn random_write(host: &mut Host, rng: &mut fastrand::Rng) {
     let (key, other, number) = (rng.u8(..6), rng.u8(..6), rng.u32(..1_500));
     if rng.u8(..4) == 0 {
         let command = ["RPUSH", "LPUSH", "SADD", "HSET", "ZADD", "HDEL", "ZREM"][rng.usize(..7)];
-        fill(host, &format!("{command} {{t}}{key}"), number..number + (2 << rng.u8(..10)));
+        send_with_numbers(
+            host,
+            &format!("{command} {{t}}{key}"),
+            number..number + (2 << rng.u8(..10)),
+        );
         return;
     }
     let commands = "LPOP A 30;SPOP A 9;ZPOPMAX A 9;LINSERT A AFTER N x;LTRIM A 3 N;LSET A N y;LREM A 0 N;\
@@ -48,7 +52,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
         let arrival = taker.begin_import(slot()).unwrap();
         let (mut backup, mut earlier, mut next) = (SlotContent::new(slot()), host.export(), 0);
         for _ in 0..12 {
-            let mut twin = host.restored();
+            let mut twin = host.clone_via_snapshot();
             for _ in 0..25 {
                 random_write(&mut twin, &mut rng.clone());
                 random_write(&mut host, &mut rng);
@@ -107,7 +111,7 @@ fn commands_for_strings_leave_a_collection_alone() {
     {
         assert_eq!(host.apply(operation).status, Status::WrongType);
     }
-    host.restored().assert_replies(
+    host.clone_via_snapshot().assert_replies(
         "MGET {t}a => *1 _\nSMEMBERS {t}a => ~1 $1 1\nSET {t}a x => +OK\nTYPE {t}a => +string",
     );
 }
@@ -116,7 +120,7 @@ fn commands_for_strings_leave_a_collection_alone() {
 fn key_version_changes_only_when_the_collection_does() {
     for size in [5, 900] {
         let mut host = Host::new();
-        fill(&mut host, "SADD {t}a", 0..size);
+        send_with_numbers(&mut host, "SADD {t}a", 0..size);
         let version = host.send("VERSION {t}a");
         host.assert_replies("SADD {t}a 1 => :0\nSREM {t}a x => :0\nSPOP {t}a 0 => ~0");
         assert_eq!(host.send("VERSION {t}a"), version);
@@ -134,8 +138,8 @@ fn commands_over_a_limit_fail_without_effect() {
     }
     let call = call_of(["RPUSH", "{t}a", &(element + "x")]);
     assert_eq!(host.apply(call_op(&call)).status, Status::ValueTooLarge);
-    assert_eq!(host.restored().send("LLEN {t}a"), ":3");
-    fill(&mut host, "SADD {t}s", 0..1_000);
+    assert_eq!(host.clone_via_snapshot().send("LLEN {t}a"), ":3");
+    send_with_numbers(&mut host, "SADD {t}s", 0..1_000);
     assert!(host.send(&format!("SUNION{}", " {t}s".repeat(501))).starts_with("-ERR too much work"));
     assert!(host.send("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
     // From cluster version 4 on, the work meter limits a command's time, so the element limits only bound its memory.
@@ -151,7 +155,7 @@ fn commands_over_a_limit_fail_without_effect() {
 fn large_collection_is_freed_incrementally_by_its_last_owner() {
     for command in ["DEL {t}a", "SET {t}a x", "LTRIM {t}a 0 0", "PEXPIRE {t}a 0", "FLUSHSLOT"] {
         let mut host = Host::new();
-        fill(&mut host, "RPUSH {t}a", 0..30_000);
+        send_with_numbers(&mut host, "RPUSH {t}a", 0..30_000);
         let snapshot = host.machine.snapshot();
         host.send(command);
         assert!(!host.machine.free_dropped_keys(10), "{command}");
@@ -166,11 +170,14 @@ fn large_collection_is_freed_incrementally_by_its_last_owner() {
 fn every_type_survives_dump_and_restore() {
     for (command, count) in [("RPUSH", 900), ("SADD", 6), ("HSET", 1_200), ("ZADD", 6)] {
         let mut host = Host::new();
-        fill(&mut host, &format!("{command} {{t}}a"), 0..count);
+        send_with_numbers(&mut host, &format!("{command} {{t}}a"), 0..count);
         let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}a"])).unwrap();
         let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
         assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}b", b"70", payload]), "+OK");
-        assert_eq!((host.send("DUMP {t}b"), host.send("PTTL {t}b")), (text(&reply), ":70".into()));
+        assert_eq!(
+            (host.send("DUMP {t}b"), host.send("PTTL {t}b")),
+            (reply_text(&reply), ":70".into())
+        );
     }
 }
 
@@ -180,7 +187,7 @@ fn encoding_matches_the_schema_example() {
     for command in ["RPUSH {t}l a b", "HSET {t}h f v", "ZADD {t}z 1.5 m"] {
         host.send(command);
     }
-    fill(&mut host, "RPUSH {t}q", 0..600);
+    send_with_numbers(&mut host, "RPUSH {t}q", 0..600);
     host.send("LTRIM {t}q 0 1");
     let piece = collect_chunks(host.export().all_chunks(Index::ZERO)).concat();
     expect_test::expect_file!["../../../../schema/collections.hex"]
@@ -191,7 +198,7 @@ fn encoding_matches_the_schema_example() {
 fn importing_collections_without_streams_needs_only_version_3() {
     let mut host = Host::new();
     for command in ["RPUSH {t}list", "SADD {t}set"] {
-        fill(&mut host, command, 0..1_000);
+        send_with_numbers(&mut host, command, 0..1_000);
     }
     host.assert_replies("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
     let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());

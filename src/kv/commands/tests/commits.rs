@@ -16,11 +16,11 @@ impl Host {
         let requests = encode_all(requests);
         let rest = call_of([&requests[..], &other().number().to_le_bytes()]);
         let receipt = self.step(other(), &[Step::Hold.of(&transaction), rest].concat());
-        assert!(matches!(Told::read(&receipt), Some(Told::Receipt(_))), "{}", text(&receipt));
+        assert!(matches!(Told::read(&receipt), Some(Told::Receipt(_))), "{}", reply_text(&receipt));
         self.machine.set_limits(limits);
         let answer = self.step(other(), &Step::Run.of(&transaction));
         self.machine.set_limits(Limits::STANDARD);
-        text(&answer)
+        reply_text(&answer)
     }
 }
 

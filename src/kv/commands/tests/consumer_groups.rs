@@ -37,7 +37,7 @@ fn host_with_pending_entries() -> Host {
 }
 
 fn take_served(host: &mut Host) -> Vec<String> {
-    host.machine.take_wakeups().iter().map(|it| text(&it.1)).collect()
+    host.machine.take_wakeups().iter().map(|it| reply_text(&it.1)).collect()
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn snapshots_payloads_and_copies_have_all_of_the_groups() {
     for release in ["XLEN {t}s", "XNACK {t}s g FAIL IDS 2 30 20"] {
         host.send(release);
         let (all, mut other) = (host.send(XINFO_FULL), Host::new());
-        assert_eq!(host.restored().send(XINFO_FULL), all);
+        assert_eq!(host.clone_via_snapshot().send(XINFO_FULL), all);
         assert_eq!(other.call(&[&b"RESTORE"[..], b"{t}s", b"0", &host.dump("{t}s")]), "+OK");
         assert_eq!((other.send(XINFO_FULL), other.dump("{t}s")), (all.clone(), host.dump("{t}s")));
         host.assert_replies(

@@ -26,7 +26,7 @@ impl Host {
 
     /// Runs a command in the slot of the key `o`.
     pub(super) fn remote(&mut self, words: &str) -> String {
-        text(&self.step(other(), &encode(words)))
+        reply_text(&self.step(other(), &encode(words)))
     }
 
     fn stamp(&self, words: &str) -> Vec<u8> {
@@ -66,7 +66,7 @@ impl Coordinator {
     fn commit(&self, host: &mut Host) -> String {
         let bytes = self.send_try_commit(host);
         let Some(Told::Committed(_, reply)) = Told::read(&bytes) else { panic!("{bytes:?}") };
-        text(reply)
+        reply_text(reply)
     }
 
     fn send(&self, host: &mut Host, step: Step, slot: Slot) -> Vec<u8> {
@@ -79,7 +79,7 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
     let (mut host, mut leader) =
         (Host::new(), Coordinator::new(5, &["DECR {t}a", "INCR o", "INCR o"]));
     leader.prepare(&mut host);
-    let mut host = host.restored();
+    let mut host = host.clone_via_snapshot();
     assert_eq!(host.send("GET {t}a"), "_", "the home is free, and nothing has happened there");
     assert_eq!(leader.commit(&mut host), "*3 :-1 :1 :2");
     let get = call_of(["GET", "o"]);
@@ -213,7 +213,11 @@ fn stamp_changes_when_a_key_is_created_and_deleted() {
     assert!(absent != present && host.stamp("MGET o") != present);
     host.remote("DEL o");
     assert_ne!(host.stamp("MGET o"), absent);
-    assert_ne!(host.restored().stamp("MGET o"), absent, "a new replica knows of no removal");
+    assert_ne!(
+        host.clone_via_snapshot().stamp("MGET o"),
+        absent,
+        "a new replica knows of no removal"
+    );
 }
 
 #[test]
@@ -262,7 +266,7 @@ fn run_across_groups(home: &mut Host, away: &mut Host, command: &str) -> String 
             }
             Some(Told::Committed(_, reply)) => {
                 leader.send(away, Step::Run, other());
-                return text(reply);
+                return reply_text(reply);
             }
             told => panic!("{told:?}"),
         }

@@ -74,7 +74,8 @@ fn fast_path_matches_the_handlers_in_replies_and_state() {
 fn common_set_and_expire_forms_take_the_fast_path() {
     let mut host = Host::new();
     let mut reply = |words: &str| {
-        maybe_execute(host.machine.tables_mut(), slot(), &encode(words)).map(|reply| text(&reply))
+        maybe_execute(host.machine.tables_mut(), slot(), &encode(words))
+            .map(|reply| reply_text(&reply))
     };
     for words in [
         "SET {t}k v EX 9",

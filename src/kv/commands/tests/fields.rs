@@ -37,7 +37,7 @@ fn a_field_keeps_its_deadline_until_it_is_set_anew() {
          HPEXPIRETIME {t}g FIELDS 1 a => *1 :2500",
     );
     assert_eq!((host.machine.next_expiry(), host.machine.expiring_key_count()), (Some(2_500), 0));
-    host = host.restored();
+    host = host.clone_via_snapshot();
     host.now_ms = 2_499;
     host.assert_replies("HLEN {t}g => :3");
     host.now_ms = 2_500;
@@ -84,7 +84,7 @@ fn expired_fields_vanish_at_once_and_are_freed_incrementally() {
     );
     assert_ne!(host.send("VERSION {t}h"), sign);
     assert!(host.machine.bytes() > full / 3, "an entry frees only some");
-    let mut twin = host.restored();
+    let mut twin = host.clone_via_snapshot();
     for host in [&mut host, &mut twin] {
         while host.machine.next_expiry() == Some(2_000) {
             assert_eq!(host.send("HLEN {t}h"), ":4");

@@ -37,7 +37,7 @@ impl Host {
         let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
         let answer = self.step(slot(), &[head, rest, encode_all(commands)].concat());
         let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
-        (slots, text(reply))
+        (slots, reply_text(reply))
     }
 
     fn send_step(&mut self, step: Step, key: &str) {
@@ -46,7 +46,7 @@ impl Host {
 
     fn run_in_key_slot(&mut self, words: &str) -> String {
         let key = words.split(' ').nth(1).expect("a key");
-        text(&self.step(slot_of(key), &encode(words)))
+        reply_text(&self.step(slot_of(key), &encode(words)))
     }
 
     /// Backs up `slots`, and applies the writes of committed transactions to their contents.
@@ -82,7 +82,7 @@ fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
     assert_eq!(reply, "*4 :1 :1 :1 :2");
     assert_eq!(["o", "p", "u"].map(|key| slots.contains(&slot_of(key))), [true, true, false]);
 
-    let mut host = host.restored();
+    let mut host = host.clone_via_snapshot();
     assert_eq!(host.machine.open_txns().count(), 2, "one prepare, and the decision");
     assert_eq!(host.run_in_key_slot("GET u"), "$1 1", "the primary's group has needed no prepare");
     // Recovery sends the commit to every participant slot. Slot `p` stores no prepare record, so nothing happens there.
@@ -157,7 +157,7 @@ fn a_group_of_version_5_refuses_grouped_steps() {
     let mut host = Host::at_version(ClusterVersion::FIFTH);
     let head = Step::Hold.grouped(&transaction(5), &StepParams::default());
     let answer = host.step(other(), &[head, call_of([encode_all(&["INCR o"])])].concat());
-    assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", text(&answer));
+    assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", reply_text(&answer));
 }
 
 #[test]
@@ -186,7 +186,8 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
 fn traces_list_the_prepared_writes_of_each_slot() {
     let mut host = Host::new();
     host.prepare_group("o", &encode_all(&["INCR p", "INCR o", "DEL p"])).unwrap();
-    let bytes = traces::encode(crate::commands::cross::traces::collect(host.machine.tables()));
+    let bytes =
+        traces::encode(crate::commands::cross::traces::collect_txn_traces(host.machine.tables()));
     let found: Vec<_> = traces::decode(&bytes).map(|it| it.1).collect();
     for (key, writes) in [("o", r#"INCR "o""#), ("p", r#"INCR "p", DEL "p""#)] {
         let hold =

@@ -58,7 +58,7 @@ impl Host {
 fn lock_covers_only_its_keys_even_absent_ones_across_snapshots() {
     let mut host = Host::new();
     assert!(host.prepare(2, "SET {o}a 1").is_ok() && host.try_lock(9, &["{o}b", "c"]));
-    let mut host = host.restored();
+    let mut host = host.clone_via_snapshot();
     let served = ["{o}a", "{o}b", "c", "{o}d", "{c}d"].map(|key| host.is_served(key));
     assert_eq!(served, [false, false, false, true, true]);
     let tries = [(1, "GET {o}a"), (3, "GET {o}a"), (3, "GET {o}b"), (3, "SET {o}d 2")];

@@ -48,7 +48,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
     let round = source.export().changes_since(&earlier, arrival, state.next);
     assert!(target.import_round(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
     target.machine.force_serve_slot(slot());
-    for mut host in [source.restored(), source.restored_from_backup(), target] {
+    for mut host in [source.clone_via_snapshot(), source.restored_from_backup(), target] {
         host.assert_long_replies(
             "LRANGE {t}l 0 -1 => *4 $5 first $1048577 A $1 y $1 x
              SMEMBERS {t}s => ~1 $1 m

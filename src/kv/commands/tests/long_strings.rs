@@ -29,7 +29,7 @@ impl Host {
             assert!(piece.len() < CHUNK_BYTES + LONG_KEY_MAX + (65 << 10), "{}", piece.len());
             self.machine.import_chunk(&piece).unwrap();
             if bytes == 0 {
-                *self = self.restored();
+                *self = self.clone_via_snapshot();
             }
             bytes += piece.len();
         }
@@ -120,7 +120,7 @@ fn commands_work_on_long_strings() {
     );
     let value = "v".repeat(VALUE_MAX + 1);
     assert_eq!(host.call(&["SET", "{t}v", &value]), "+OK");
-    assert!(host.restored().send("GETDEL {t}v") == format!("$1048577 {value}"));
+    assert!(host.clone_via_snapshot().send("GETDEL {t}v") == format!("$1048577 {value}"));
     host.machine
         .get_all([&b"{t}v"[..]].into_iter(), |it| assert_eq!(it, Err(Status::ValueTooLarge)));
     let call = call_of(["APPEND", "{t}last", "x"]);
@@ -190,7 +190,7 @@ fn scripts_store_long_strings_and_empty_keys_from_version_4_on() {
     assert!(run(&mut old, long).starts_with("-ERR string exceeds"));
     assert!(run(&mut old, empty).starts_with("-ERR empty keys"));
     assert_eq!([run(&mut new, long), run(&mut new, empty)], [":4194304", "$1 v"]);
-    assert_eq!(new.restored().call(&["ACROSS", "GET", ""]), "$1 v");
+    assert_eq!(new.clone_via_snapshot().call(&["ACROSS", "GET", ""]), "$1 v");
 }
 
 #[test]

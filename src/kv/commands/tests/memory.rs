@@ -39,20 +39,20 @@ fn wrap_try(call: Vec<u8>) -> Vec<u8> {
 #[test]
 fn a_call_without_room_for_its_working_memory_is_refused() {
     let pages = |count: u8, command: &str| {
-        script(&format!(
+        script_call(&format!(
             "local p = string.rep('x', 2e6) for i = 1, {count} do redis.call({command}, p) end"
         ))
     };
     for call in [
-        script("return #redis.call('lrange', '{t}list', 0, -1)"),
-        script("return #redis.call('dump', '{t}list')"),
+        script_call("return #redis.call('lrange', '{t}list', 0, -1)"),
+        script_call("return #redis.call('dump', '{t}list')"),
         pages(8, "'publish', 'news'"),
         wrap_try(pages(3, "'set', 'page' .. i")),
         wrap_try(call_of(["RENAME", "{t}list", "o"])),
         wrap_try(call_of(["SORT", "{t}ids", "BY", &format!("{{t}}{}*", "k".repeat(50_000))])),
     ] {
         let (mut host, shown) =
-            (host_with_list(ClusterVersion::NEWEST), format!("{:.200}", text(&call)));
+            (host_with_list(ClusterVersion::NEWEST), format!("{:.200}", reply_text(&call)));
         let before = host.machine.content_hash();
         assert_eq!(host.with_memory(8, &call), Status::MemoryFull, "{shown}");
         assert_eq!(host.machine.content_hash(), before);
@@ -67,7 +67,7 @@ fn a_call_without_room_for_its_working_memory_is_refused() {
 fn script_memory_for_replies_is_capped_by_free_memory() {
     let mut host = host_with_list(ClusterVersion::NEWEST);
     host.send("SETRANGE {t}page 100000000 x");
-    let hoard = script(
+    let hoard = script_call(
         "local t = {} for i = 1, 110 do t[i] = redis.call('getrange', '{t}page', i, 1e6) end",
     );
     assert_eq!(host.with_memory(0, &hoard), Status::MemoryFull);

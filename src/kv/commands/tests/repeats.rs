@@ -151,7 +151,7 @@ fn values_that_are_replaced_again_and_again_do_not_pile_up() {
     for (setup, round) in [
         ("SETRANGE {t}a 5000000 x".to_owned(), vec![encode("BITOP NOT {t}b {t}a")]),
         (format!("SADD {{t}}a {}", members.join(" ")), vec![encode("SUNIONSTORE {t}b {t}a")]),
-        ("GET {t}a".to_owned(), vec![script(fill), encode("FLUSHSLOT")]),
+        ("GET {t}a".to_owned(), vec![script_call(fill), encode("FLUSHSLOT")]),
     ] {
         let mut host = Host::new();
         host.send(&setup);

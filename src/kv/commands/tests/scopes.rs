@@ -38,7 +38,7 @@ fn the_longest_key_keeps_its_database_in_snapshots_and_pieces() {
     let (mut host, key) = (Host::new(), format!("{:x<KEY_MAX$}", "{t}"));
     host.send(&format!("IN 15 SET {key} 1 EX 9"));
     host.send("SWAPSLOTS 15 4");
-    let (host, mut sizes) = (host.restored(), Default::default());
+    let (host, mut sizes) = (host.clone_via_snapshot(), Default::default());
     host.machine.add_database_sizes(&mut sizes);
     assert_eq!((sizes[4], sizes[15]), ((1, 1), (0, 0)));
     let (mut content, export) = (SlotContent::new(slot()), host.machine.export(slot()).unwrap());

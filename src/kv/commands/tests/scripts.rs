@@ -22,7 +22,7 @@ fn restored_replica_scans_and_hits_script_limits_identically() {
 fn check_scan_and_limits(mut host: Host) {
     host.eval("for i = 1, 300 do redis.call('mset', i, i, '{t}' .. i, i) end");
     host.eval("for i = 21, 300 do redis.call('del', '{t}' .. i) end");
-    let mut twin = host.restored();
+    let mut twin = host.clone_via_snapshot();
     host.machine.set_limits(whole::SMALL_LIMITS);
     twin.machine.set_limits(whole::SMALL_LIMITS);
     let scan = "local all, step = {}, {0}
@@ -68,7 +68,7 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
     let kept = host.send("REGISTRY KEEP kept").split_off(4);
     let shas: Vec<_> =
         (0..600).map(|it| host.send(&format!("REGISTRY CACHE {it}")).split_off(4)).collect();
-    let host = host.restored();
+    let host = host.clone_via_snapshot();
     let exists = host.read(&format!("REGISTRY_RO EXISTS {}", shas.join(" "))).1;
     assert_eq!(exists.matches(":1").count(), 500);
     assert_eq!(host.read(&format!("REGISTRY_RO SOURCE {kept}")).1, "$4 kept");
@@ -77,8 +77,8 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
 #[test]
 fn a_script_exceeds_its_limits_once_per_entry() {
     let mut host = Host::at_version(ClusterVersion::THIRD);
-    let greedy = script("redis.call('incr', 'n') string.rep('x', 1e9)");
-    let other = script("return redis.call('get', 'n')");
+    let greedy = script_call("redis.call('incr', 'n') string.rep('x', 1e9)");
+    let other = script_call("return redis.call('get', 'n')");
     for runs in ["1", "2"] {
         let reply = host.call(&[&b"EXEC"[..], b"0", &greedy, &greedy, &other]);
         assert!(reply.ends_with(&format!("has just exceeded a limit $1 {runs}")), "{reply}");
@@ -87,7 +87,7 @@ fn a_script_exceeds_its_limits_once_per_entry() {
 
 #[test]
 fn script_error_counts_as_exceeded_limit_only_in_version_3() {
-    let feigning = script("return {err = 'ERR Script exceeded'}");
+    let feigning = script_call("return {err = 'ERR Script exceeded'}");
     for (version, counts) in [(ClusterVersion::THIRD, true), (ClusterVersion::FOURTH, false)] {
         let reply = Host::at_version(version).call(&[&b"EXEC"[..], b"0", &feigning, &feigning]);
         assert_eq!(reply.ends_with("has just exceeded a limit"), counts, "{reply}");
@@ -108,7 +108,7 @@ fn callable_commands_match_the_command_table() {
 }
 
 /// Builds a `run` call that refers to `source` by hash, and includes `brings` as the source text.
-fn by_hash(run: &str, source: &str, brings: &str) -> Vec<u8> {
+fn call_by_hash(run: &str, source: &str, brings: &str) -> Vec<u8> {
     let (name, mut call) = (script_sha1(source.as_bytes()), Vec::new());
     sources::write([(&name, brings.as_bytes())], &mut call);
     [call, call_of([run.as_bytes(), b"", b"", b"", &name, b"0"])].concat()
@@ -116,10 +116,10 @@ fn by_hash(run: &str, source: &str, brings: &str) -> Vec<u8> {
 
 /// Runs a script by hash. Returns its reply, or `None` if the source is missing.
 fn run_by_hash(host: &mut Host, source: &str, brings: &str) -> Option<String> {
-    let answer = host.apply(call_op(&by_hash("RUN", source, brings)));
+    let answer = host.apply(call_op(&call_by_hash("RUN", source, brings)));
     let is_missing = (answer.status, answer.number) == (Status::WindowExceeded, sources::MISSING);
     assert_eq!(is_missing, answer.reply.is_none());
-    answer.reply.map(|reply| text(&reply))
+    answer.reply.map(|reply| reply_text(&reply))
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
     for source in &sources[..8] {
         run_by_hash(&mut host, source, source).unwrap();
     }
-    let mut twin = host.restored();
+    let mut twin = host.clone_via_snapshot();
     for host in [&mut host, &mut twin] {
         assert_eq!(run_by_hash(host, &sources[0], "").unwrap(), ":0");
         assert_eq!(run_by_hash(host, &sources[8], &sources[8]).unwrap(), ":8");
@@ -146,8 +146,11 @@ fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
 fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
     let (mut host, source) = (Host::new(), "return redis.call('del', '{t}n')");
     host.send("SET {t}n 1");
-    let calls =
-        [by_hash("RUN", source, ""), call_of(["DEL", "{t}n"]), by_hash("RUN", source, source)];
+    let calls = [
+        call_by_hash("RUN", source, ""),
+        call_of(["DEL", "{t}n"]),
+        call_by_hash("RUN", source, source),
+    ];
     // The repeated frame simulates a late duplicate. Memory is full throughout.
     for (first, calls, status) in [
         (10, &calls[..], Status::WindowExceeded),
@@ -168,7 +171,8 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
 #[test]
 fn source_cached_by_a_read_is_visible_only_to_reads() {
     let (mut host, source) = (Host::new(), "return 7");
-    let read = |host: &Host, brings| host.machine.call(slot(), &by_hash("RUN_RO", source, brings));
+    let read =
+        |host: &Host, brings| host.machine.call(slot(), &call_by_hash("RUN_RO", source, brings));
     let (hash, seven) = (host.machine.state_hash(), Ok((Status::Ok, b":7\r\n".to_vec())));
     assert_eq!(read(&host, ""), Ok((Status::WindowExceeded, Vec::new())));
     assert_eq!([read(&host, source), read(&host, "")], [seven.clone(), seven]);

@@ -24,7 +24,7 @@ impl Host {
         let call = [Step::Within.of_claim(nonce), call_of(["INCR", key])].concat();
         let answer = self.apply(Operation::Call { slot: stake(key).slot(), call: &call });
         self.check_invariants();
-        text(&answer.reply.unwrap())
+        reply_text(&answer.reply.unwrap())
     }
 
     pub(super) fn is_served(&mut self, key: &str) -> bool {
@@ -39,7 +39,7 @@ impl Host {
 fn slot_lock_admits_only_its_own_pipeline_across_snapshots() {
     let mut host = Host::at_version(ClusterVersion::FOURTH);
     assert_eq!(host.lock_keys(1, &["a", "b"]), []);
-    let mut host = host.restored();
+    let mut host = host.clone_via_snapshot();
     assert_eq!(host.lock_keys(2, &["b", "c"]), [stake("b")]);
     assert!(!host.is_served("a") && !host.is_served("{a}other") && host.is_served("d"));
     assert_eq!(host.incr_in_pipeline(1, "a"), ":1");

@@ -22,14 +22,14 @@ fn bulk(value: &[u8]) -> Vec<u8> {
 
 impl Host {
     /// Applies a call with chunked replies enabled, in a log entry that limits the state to `bytes_max`.
-    fn chunked_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
+    fn call_chunked_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
         self.begin_limited_entry(|_| bytes_max);
         let answer = self.apply_in_entry(Some(STAGING_OWNER), call_op(call));
         answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
     }
 
-    fn chunked(&mut self, call: &[u8]) -> Vec<u8> {
-        self.chunked_within(u64::MAX, call).unwrap()
+    fn call_chunked(&mut self, call: &[u8]) -> Vec<u8> {
+        self.call_chunked_within(u64::MAX, call).unwrap()
     }
 
     fn read_chunked(&self, call: &[u8]) -> Vec<u8> {
@@ -37,18 +37,18 @@ impl Host {
     }
 
     fn stage(&mut self, body: &[u8]) -> Token {
-        let opened = self.chunked(&Stage::Open(body.len() as u64).to_call());
+        let opened = self.call_chunked(&Stage::Open(body.len() as u64).to_call());
         let token = Handle::read(&opened).unwrap().token;
         for (number, piece) in body.chunks(300_000).enumerate() {
             let put = Stage::Put(&token, number as u64 * 300_000, piece);
-            assert_eq!(self.chunked(&put.to_call()), b"+OK\r\n");
+            assert_eq!(self.call_chunked(&put.to_call()), b"+OK\r\n");
         }
         token
     }
 
     fn run_staged(&mut self, call: &[u8], grants: &[u8]) -> Vec<u8> {
         let token = self.stage(call);
-        self.chunked(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
+        self.call_chunked(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
     }
 
     fn fetch(&self, reply: &[u8]) -> Vec<u8> {
@@ -69,9 +69,9 @@ fn a_staged_call_runs_once_also_after_a_restart() {
     assert_eq!((host.send("EXISTS {t}k"), host.machine.key_count()), (":0".to_owned(), 0));
     host.machine = host.machine.clone_via_snapshot(1 << 16);
     let run = Stage::Run(&token, Envelope::default()).to_call();
-    assert_eq!(host.chunked(&run), format!(":{}\r\n", value.len()).into_bytes());
-    assert_eq!(host.chunked(&run), GONE);
-    assert_eq!(host.chunked(&Stage::Put(&token, 0, b"late").to_call()), GONE);
+    assert_eq!(host.call_chunked(&run), format!(":{}\r\n", value.len()).into_bytes());
+    assert_eq!(host.call_chunked(&run), GONE);
+    assert_eq!(host.call_chunked(&Stage::Put(&token, 0, b"late").to_call()), GONE);
     assert!(host.fetch(&host.read_chunked(&call_of(["GET", "{t}k"]))) == bulk(&value));
 }
 
@@ -99,7 +99,7 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
                 let token = host.stage(&call[body.clone()]);
                 let envelope =
                     Envelope { before: &call[..body.start], after: &call[body.end..], grants: b"" };
-                let reply = host.chunked(&Stage::Run(&token, envelope).to_call());
+                let reply = host.call_chunked(&Stage::Run(&token, envelope).to_call());
                 host.send("SET {t}next small");
                 host.check_invariants();
                 let state =
@@ -120,7 +120,7 @@ fn abandoned_chunks_expire_and_do_not_count_as_keys() {
     assert!(host.machine.tables().memory() > 2 * VALUE_MAX as u64);
     assert_eq!((host.machine.key_count(), host.machine.once_count()), (0, 0));
     host.now_ms += 61_000;
-    assert_eq!(host.chunked(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
+    assert_eq!(host.call_chunked(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
     assert_eq!(host.machine.tables().memory(), before);
 }
 
@@ -128,13 +128,16 @@ fn abandoned_chunks_expire_and_do_not_count_as_keys() {
 fn upload_without_enough_memory_is_rejected_at_open() {
     let mut host = Host::new();
     let open = |length: usize| Stage::Open(length as u64).to_call();
-    assert_eq!(host.chunked_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
-    assert_eq!(host.chunked_within(u64::MAX, &open(LONG_CALL_MAX + 1)), Err(Status::ValueTooLarge));
+    assert_eq!(host.call_chunked_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
+    assert_eq!(
+        host.call_chunked_within(u64::MAX, &open(LONG_CALL_MAX + 1)),
+        Err(Status::ValueTooLarge)
+    );
     // Staged chunks may use the memory reserve, but the value that they store may not.
     let token = host.stage(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
     let run = Stage::Run(&token, Envelope::default()).to_call();
-    assert_eq!(host.chunked_within(50_000, &run), Err(Status::MemoryFull));
-    assert_eq!(host.chunked_within(200_000, &run).unwrap(), b"+OK\r\n");
+    assert_eq!(host.call_chunked_within(50_000, &run), Err(Status::MemoryFull));
+    assert_eq!(host.call_chunked_within(200_000, &run).unwrap(), b"+OK\r\n");
 }
 
 #[test]
@@ -144,10 +147,10 @@ fn the_long_reply_to_a_write_is_part_of_the_state() {
     let take = call_of(["GETDEL", "{t}k"]);
     let refused = host.apply(call_op(&take)).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"), "a client that takes none");
-    let reply = host.chunked_within(host.machine.bytes(), &take).unwrap();
+    let reply = host.call_chunked_within(host.machine.bytes(), &take).unwrap();
     host.machine = host.machine.clone_via_snapshot(1 << 16);
     assert!(host.fetch(&reply) == bulk(&value));
-    host.chunked(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
+    host.call_chunked(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
     assert_eq!(host.machine.tables().entry_count(), 0);
 }
 
@@ -175,13 +178,13 @@ fn long_pop_reply_is_chunked_or_pushed_back_for_old_clients() {
     let step =
         |step| call_of(["BLOCK", step, "w", "BLMPOP", "0", "1", "{t}q", "LEFT", "COUNT", "3"]);
     let push = call_of([&b"RPUSH"[..], b"{t}q", &value, &value, &value]);
-    assert!(host.chunked(&step("START")).starts_with(b"+WAITING"));
-    host.chunked(&push);
+    assert!(host.call_chunked(&step("START")).starts_with(b"+WAITING"));
+    host.call_chunked(&push);
     assert!(host.machine.take_wakeups()[0].1.ends_with(b" 0\r\n"), "it is to renew at once");
     let refused = host.apply(call_op(&step("RENEW"))).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"));
     assert_eq!(host.send("LLEN {t}q"), ":3");
-    let reply = host.chunked(&step("START"));
+    let reply = host.call_chunked(&step("START"));
     assert!(host.fetch(&reply).ends_with(&bulk(&value).repeat(3)));
 }
 
@@ -196,11 +199,12 @@ fn operations_happen_all_or_not_at_all() {
         call
     };
     let failing = operations(&[(1, "{t}a", "1"), (6, "{t}a", "")]);
-    assert_eq!(host.chunked(&failing), b"-ABORTED 1 2\r\n");
-    let reply = host.chunked(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")]));
+    assert_eq!(host.call_chunked(&failing), b"-ABORTED 1 2\r\n");
+    let reply = host.call_chunked(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")]));
     assert!(reply.starts_with(b"-CROSSSLOT"));
     assert_eq!(host.machine.key_count(), 0);
-    let done = host.chunked(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
+    let done =
+        host.call_chunked(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
     assert_eq!((done.len(), done[20], host.send("STRLEN {t}a")), (28, 2, ":2".to_owned()));
 }
 
@@ -214,7 +218,7 @@ fn staged_call_is_checked_against_its_permissions() {
         set("{t}other"),
         call_of(["DEL", "{t}own"]),
         call_of(["IN", "1", "SET", "{t}own", "v"]),
-        script("return 1"),
+        script_call("return 1"),
         call_of(["FLUSHSLOT"]),
         call_of([&b"OPERATIONS"[..], &[1, 0], b"{t}other", b"v", b""]),
         call_of(exec([set("{t}own"), set("{t}other")])),
@@ -243,10 +247,10 @@ fn a_staged_call_cannot_run_another() {
 fn version_3_rejects_stage_and_operations() {
     let mut host = Host::at_version(ClusterVersion::THIRD);
     for call in [Stage::Open(1).to_call(), call_of(["OPERATIONS"])] {
-        assert!(host.chunked(&call).starts_with(b"-ERR unknown command"));
+        assert!(host.call_chunked(&call).starts_with(b"-ERR unknown command"));
     }
     host.send("SETRANGE {t}k 1048575 x");
-    let reply = host.chunked(&call_of(["MGET", "{t}k", "{t}k"]));
+    let reply = host.call_chunked(&call_of(["MGET", "{t}k", "{t}k"]));
     assert!(reply.starts_with(b"-ERR the values together"));
 }
 
@@ -265,9 +269,9 @@ fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
     host.machine.divide_read_memory(16);
     assert!(host.read_chunked(&range).starts_with(b"-OOM"), "other groups may unpack as much");
 
-    let reply = host.chunked(&dump);
+    let reply = host.call_chunked(&dump);
     assert!(reply.starts_with(b"-ERR the reply"), "released entries replay as they ran");
     host.machine.raise_version(ClusterVersion::NEWEST);
     let script = "return redis.call('xrange', '{t}s', '-', '+')";
-    assert!(is_whole(host.chunked(&call_of(["RUN", "", "", "", script, "0"]))));
+    assert!(is_whole(host.call_chunked(&call_of(["RUN", "", "", "", script, "0"]))));
 }

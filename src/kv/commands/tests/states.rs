@@ -24,8 +24,8 @@ use sunstar_commands::{Categories, Command, CommandTip, Flags, Id};
 use sunstar_generator::{KEYS_MAX, Sample, group_commands};
 use sunstar_store::encoding::content_hash;
 
-use self::gateway::{Form, Request, Route};
-use self::groups::{AccessFault, Groups, KEY_ACCESS_FAULTS, Resource, Setup, ValuesByKey};
+use self::gateway::{CommandForm, Request, Route};
+use self::groups::{AccessFault, KEY_ACCESS_FAULTS, Resource, Setup, TestGroups, ValuesByKey};
 
 /// The number of random attempts within which valid arguments must be found for each command.
 const SAMPLE_ATTEMPTS_MAX: usize = 200;
@@ -36,22 +36,22 @@ const ALL_POPULATED: KeyStates = [Setup::Populated; KEYS_MAX];
 
 #[test]
 fn standalone_commands_handle_every_key_state() {
-    check_all_commands(Form::Plain);
+    check_all_commands(CommandForm::Plain);
 }
 
 #[test]
 fn commands_in_multi_handle_every_key_state() {
-    check_all_commands(Form::Multi);
+    check_all_commands(CommandForm::Multi);
 }
 
 #[test]
 fn commands_in_scripts_handle_every_key_state() {
-    check_all_commands(Form::Script);
+    check_all_commands(CommandForm::Script);
 }
 
 #[test]
 fn commands_under_once_handle_every_key_state() {
-    check_all_commands(Form::Once);
+    check_all_commands(CommandForm::Once);
 }
 
 /// The result must match a single group's, whether a call is prepared, run at commit, or run at the gateway.
@@ -65,13 +65,13 @@ fn per_group_transactions_match_a_single_group() {
             let mut groups = request.set_up_groups(Route::Direct, fills);
             groups.advance_clock();
             let call = request.encode_call(&groups, 0);
-            let reply =
-                rehearsing::delegate(&mut groups, call, is_beside).expect("nothing is in its way");
+            let reply = rehearsing::run_delegated(&mut groups, call, is_beside)
+                .expect("nothing is in its way");
             let seen = fills.map(|fill| if fill == Setup::Expired { Setup::Absent } else { fill });
             assert_eq!(Outcome::new(request, &reply, &groups), run_without_fault(request, seen));
         }
     };
-    for form in [Form::Multi, Form::Script] {
+    for form in [CommandForm::Multi, CommandForm::Script] {
         for_each_command(form, compare, |row| !row.keys.is_empty());
     }
 }
@@ -108,7 +108,7 @@ fn seeds_from_env() -> Range<u64> {
 }
 
 /// Runs `test` for each wanted command, and fails only at the end: the list of failures helps find the cause.
-fn for_each_command(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Command) -> bool) {
+fn for_each_command(form: CommandForm, test: fn(&Request, &mut Rng), wanted: fn(&Command) -> bool) {
     let (only, mut failed) = (std::env::var("SUNSTAR_STATES_ONLY").ok(), Vec::new());
     let is_named = |row: &Command| {
         only.as_ref().is_none_or(|all| all.split(',').any(|name| row.is_named(name.as_bytes())))
@@ -131,7 +131,7 @@ fn for_each_command(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Comman
     assert!(failed.is_empty(), "seeds and commands that fail: {failed:?}");
 }
 
-fn check_all_commands(form: Form) {
+fn check_all_commands(form: CommandForm) {
     for_each_command(form, check_all_states, |_| true);
 }
 
@@ -140,7 +140,8 @@ fn valid_sample(row: &'static Command, random: &mut Rng) -> Sample {
     for _ in 0..SAMPLE_ATTEMPTS_MAX {
         let sample = Sample::random(row, &groups::key_names(), random);
         let _named = PrintOnPanic(sample.words.clone());
-        let form = if Form::Plain.supports(row) { Form::Plain } else { Form::Script };
+        let form =
+            if CommandForm::Plain.supports(row) { CommandForm::Plain } else { CommandForm::Script };
         let request = Request::new(sample, form, random);
         let mut groups = request.set_up_groups(Route::Direct, ALL_POPULATED);
         let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
@@ -148,7 +149,7 @@ fn valid_sample(row: &'static Command, random: &mut Rng) -> Sample {
         if !request.is_error(&reply) || row.id == Id::OBJECT_FREQ {
             return request.sample;
         }
-        error = format!("{:?}: {}", request.sample.words, super::text(&reply));
+        error = format!("{:?}: {}", request.sample.words, super::reply_text(&reply));
     }
     panic!("{row:?} never succeeds: give it values in generator/values.rs. {error}");
 }
@@ -263,7 +264,7 @@ fn run_with_fault(
     }
     groups.clear_faults();
     let reply = reply.or_else(|| request.send(&mut groups, route)).expect("it stays refused");
-    if request.form == Form::Once {
+    if request.form == CommandForm::Once {
         let again = request.send(&mut groups, route).expect("a repeat is refused");
         assert_eq!(normalize(request, &again), normalize(request, &reply), "of a repeat");
     }
@@ -271,7 +272,7 @@ fn run_with_fault(
 }
 
 impl InjectedFault {
-    fn inject(self, groups: &mut Groups) {
+    fn inject(self, groups: &mut TestGroups) {
         match self {
             Self::BlockedKey(key, obstacle) => groups.block_key(key, obstacle),
             Self::LowLimit(shortage) => groups.exhausted = Some(shortage),
@@ -280,7 +281,7 @@ impl InjectedFault {
 }
 
 impl Outcome {
-    fn new(request: &Request, reply: &[u8], groups: &Groups) -> Self {
+    fn new(request: &Request, reply: &[u8], groups: &TestGroups) -> Self {
         groups.check_quiescent();
         let mut keys = groups.keys();
         if request.sample.picks_at_random() && !request.sample.command.is_read() {

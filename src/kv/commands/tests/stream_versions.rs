@@ -85,7 +85,7 @@ fn random_commands_have_the_replies_and_events_of_the_fifth_version() {
             }
             if round % 1_000 == 0 {
                 new.check_invariants();
-                new = new.restored();
+                new = new.clone_via_snapshot();
                 for host in [&mut old, &mut new] {
                     host.machine.record_events(Some(u128::MAX));
                     reply_and_events(host, "XGROUP CREATE {t}s g0 0 MKSTREAM");

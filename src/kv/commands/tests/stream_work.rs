@@ -99,7 +99,8 @@ fn trimming_most_of_a_backlog_copies_nothing_and_can_be_undone() {
         assert!(sunstar_meter::used() < 10 * count, "{}", sunstar_meter::used());
         host.check_invariants();
     }
-    host.restored().assert_replies("XRANGE {t}s - + COUNT 1 => *1 *2 $7 19991-0 *2 $1 f $1 v");
+    host.clone_via_snapshot()
+        .assert_replies("XRANGE {t}s - + COUNT 1 => *1 *2 $7 19991-0 *2 $1 f $1 v");
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn ids_only_rise_even_after_the_last_entry_is_gone() {
          XDEL {t}s 0 2000 2000 => :1
          XTRIM {t}s MINID 5000 => :1",
     );
-    host.restored().assert_replies(
+    host.clone_via_snapshot().assert_replies(
         "TYPE {t}s => +stream
          XLEN {t}s => :0
          XSETID {t}s 1999 => -ERR The ID specified in XSETID is smaller than current max_deleted_entry_id
@@ -63,7 +63,7 @@ fn every_reader_gets_what_was_added_since_it_began_to_wait() {
         assert!(host.send(&format!("BLOCK START {id} {read}")).starts_with("+WAITING"));
     }
     host.machine.suspend_waiter(slot(), b"0");
-    let mut host = host.restored();
+    let mut host = host.clone_via_snapshot();
     host.send("XADD {t}s 2 a new");
     assert_eq!(host.machine.take_wakeups().len(), 2);
     for id in 0..3 {

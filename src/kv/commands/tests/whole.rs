@@ -149,7 +149,7 @@ fn an_undone_transaction_leaves_no_trace() {
             drop(snapshot);
             host.check_invariants();
         }
-        assert_eq!(host.restored().fingerprint(), host.fingerprint());
+        assert_eq!(host.clone_via_snapshot().fingerprint(), host.fingerprint());
     }
 }
 
@@ -197,9 +197,9 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
 
 #[test]
 fn a_script_that_has_exceeded_a_limit_does_not_run_again_in_its_entry() {
-    let endless = script("while true do end");
+    let endless = script_call("while true do end");
     let answers = Host::with_limits(SMALL_LIMITS).apply_capped(0, true, &[call_op(&endless); 2]);
-    assert!(text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
+    assert!(reply_text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn replicas_stop_a_transaction_at_the_same_work() {
     for member in 0..400 {
         host.send(&format!("ZADD {{t}}z {member} player:{member}"));
     }
-    let mut twin = host.restored();
+    let mut twin = host.clone_via_snapshot();
     twin.machine.set_limits(SMALL_LIMITS);
     twin.machine.record_events(Some(u128::MAX));
     let (union, mut replies) = (call_of(["ZUNIONSTORE", "{t}all", "1", "{t}z"]), Vec::new());
@@ -258,16 +258,16 @@ fn commands_that_add_no_data_run_when_memory_is_full() {
         encode("WATCH {t}absent"),
         encode("BLOCK START id BLPOP {t}empty 0"),
         encode("SET {t}lock us"),
-        script(
+        script_call(
             "if redis.call('get', '{t}lock') == 'us' then return redis.call('del', '{t}lock') end",
         ),
         exec(&["SET {t}new 1", "DEL {t}other"]),
         exec(&["EXPIRE {t}index 100", "RENAME {t}index {t}old", "HDEL {t}old 1", "TTL {t}old"]),
-        script("for i = 1, 290 do redis.call('lpop', '{t}jobs') end"),
+        script_call("for i = 1, 290 do redis.call('lpop', '{t}jobs') end"),
         exec(&["DEL {t}old", "DEL {t}jobs"]),
     ] {
         let answers = host.apply_capped(0, true, &[call_op(&call)]);
-        let reply = answers[0].reply.as_deref().map(text);
+        let reply = answers[0].reply.as_deref().map(reply_text);
         assert!(reply.is_some_and(|it| !it.contains('-')), "{}", call.escape_ascii());
     }
     let before = host.fingerprint();
@@ -275,7 +275,7 @@ fn commands_that_add_no_data_run_when_memory_is_full() {
         encode("SET {t}more 1"),
         call_of(["RPUSH", "{t}taken", &value]),
         exec(&["DEL {t}new", "SETBIT {t}bits 9000 1"]),
-        script("for i = 1, 1e9 do redis.call('setbit', '{t}' .. i, 80000, 1) end"),
+        script_call("for i = 1, 1e9 do redis.call('setbit', '{t}' .. i, 80000, 1) end"),
     ] {
         assert_eq!(host.apply_when_full(&call), Status::MemoryFull, "{}", call.escape_ascii());
         assert_eq!(host.fingerprint(), before);
@@ -306,12 +306,12 @@ fn trim_copies_no_large_elements_and_rename_is_accounted() {
     }
     let trims = "for i = 1, 50 do redis.call('rpush', '{t}list', 1, 2, 3, 4, 5, 6, 7) \
                  redis.call('ltrim', '{t}list', 0, 3) end return 1";
-    let answers = host.apply_capped(0, true, &[call_op(&script(trims))]);
-    assert_eq!(answers[0].reply.as_deref().map(text).as_deref(), Some(":1"));
+    let answers = host.apply_capped(0, true, &[call_op(&script_call(trims))]);
+    assert_eq!(answers[0].reply.as_deref().map(reply_text).as_deref(), Some(":1"));
     let renames = "local e = redis.call('lindex', '{t}other', 0) for i = 1, 8 do \
                    redis.call('lset', '{t}other', 0, e) \
                    redis.call('rename', '{t}list', '{t}to') redis.call('rename', '{t}to', '{t}list') end";
-    assert_eq!(host.apply_when_full(&script(renames)), Status::MemoryFull);
+    assert_eq!(host.apply_when_full(&script_call(renames)), Status::MemoryFull);
 }
 
 #[test]
@@ -332,7 +332,8 @@ fn time_slicing_does_not_change_results() {
     let (mut random, mut pauses) = (fastrand::Rng::with_seed(1), 0);
     let mut host = Host::with_limits(SMALL_LIMITS);
     let mut sliced = Host::with_limits(Limits { slice_work: 700, ..SMALL_LIMITS });
-    let endless = script("for i = 1, 1e9 do redis.call('hset', '{t}h', i % 900, tostring({})) end");
+    let endless =
+        script_call("for i = 1, 1e9 do redis.call('hset', '{t}h', i % 900, tostring({})) end");
     for round in 0..40 {
         let call =
             if round == 20 { endless.clone() } else { call_of(random_transaction(&mut random)) };

@@ -34,7 +34,7 @@ fn unpacking_a_set_of_integers_is_charged_alike_on_the_replica_that_records_even
     for member in 0..500 {
         host.send(&format!("SADD {{t}}set {}", i64::MAX - member));
     }
-    let mut twin = host.restored();
+    let mut twin = host.clone_via_snapshot();
     twin.machine.record_events(Some(u128::MAX));
     for command in ["XADD {t}set * f v", "SCARD {t}set"] {
         let [one, other] =

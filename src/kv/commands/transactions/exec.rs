@@ -32,7 +32,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
     let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
     let (watched, _) = watched.as_chunks::<2>();
-    if space.scope.is_across && space.remote.is_none() {
+    if space.scope.is_across && space.remote_calls.is_none() {
         let mut calls = queued.iter().filter_map(|call| arguments_of(call));
         calls.try_for_each(|args| Call::resolve(space, &args).check_keys_served(space))?;
     }
@@ -40,7 +40,9 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     for pair @ [key, sign] in watched {
         sunstar_meter::charge_bytes(100, key.len());
         unchanged &= match space.check_key(key) {
-            Err(failure) if space.remote.is_none() || failure.is_limit() => return Err(failure),
+            Err(failure) if space.remote_calls.is_none() || failure.is_limit() => {
+                return Err(failure);
+            }
             Err(_) => elsewhere::is_watched_key_unchanged(space, key, sign)?,
             Ok(()) => {
                 space.check_key_lock(key, LockMode::Exclusive)?;
@@ -61,7 +63,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let start = reply.len();
         match run_queued(space, call, reply) {
             Ok(()) => {}
-            Err(Failure::Locked) if space.remote.is_none() => {
+            Err(Failure::Locked) if space.remote_calls.is_none() => {
                 // Collect the keys of all queued commands, so that the transaction waits for all their locks at once.
                 for args in queued.iter().filter_map(|call| arguments_of(call)) {
                     named_keys::collect_command_locks(&args, space.key_usage.keys.get_mut());

@@ -70,7 +70,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return Err(wrong_arity(args[0]));
     };
     let call = Call::resolve(space, call);
-    let is_polled = (space.may_cross_groups || space.remote.is_some())
+    let is_polled = (space.may_cross_groups || space.remote_calls.is_some())
         && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
     let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
     let sequence = number::parse_u64(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
@@ -136,7 +136,11 @@ pub(crate) fn store_reply(
 }
 
 /// Handles `SESSION OPEN`, `SESSION CLOSE key token`, `SESSION INFO key token`.
-pub(crate) fn session(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn handle_session(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let sub = args[1].to_ascii_uppercase();
     match (&sub[..], &args[2..]) {
         (b"OPEN", []) => open_session(space, reply),

@@ -30,7 +30,11 @@ const LEGACY_ABSENT_TOKEN: &[u8] = b"0";
 /// Handles `VERSION`: replies with each key's version token, or null for a missing key.
 ///
 /// In cluster version 1, replies with the log index of each key's last change, or 0 for a missing key.
-pub(crate) fn version(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn reply_key_versions(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
         let version = version_of(space, key);

@@ -81,7 +81,7 @@ pub(super) enum Output {
     SlotOpResult(bool),
 }
 
-pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Output {
+pub(super) fn apply_entry(machine: &mut Machine, entry: &Entry) -> Output {
     machine.begin_entry(entry.index, entry.term, entry.timestamp);
     match &entry.event {
         Event::OpenSessions(count) => Output::SessionsOpened(
@@ -178,9 +178,9 @@ fn new_answer(logged_at: Position, status: Status) -> Answer {
 
 #[derive(Default)]
 pub(super) struct Model {
-    owned: BTreeSet<u16>,
-    frozen: BTreeSet<u16>,
-    importing: BTreeSet<u16>,
+    owned_slots: BTreeSet<u16>,
+    frozen_slots: BTreeSet<u16>,
+    importing_slots: BTreeSet<u16>,
     pub(super) metadata: Bytes,
     pub(super) keys: BTreeMap<Vec<u8>, Vec<u8>>,
     sessions: BTreeMap<SessionId, ModelSession>,
@@ -189,16 +189,17 @@ pub(super) struct Model {
 
 impl Model {
     pub(super) fn new(owned: &SlotSet) -> Self {
-        Self { owned: owned.iter().map(Slot::number).collect(), ..Self::default() }
+        Self { owned_slots: owned.iter().map(Slot::number).collect(), ..Self::default() }
     }
 
     pub(super) fn owns(&self, key: &[u8]) -> bool {
-        self.owned.contains(&Slot::of_key(key).number())
+        self.owned_slots.contains(&Slot::of_key(key).number())
     }
 
     pub(super) fn slot_counts(&self) -> SlotCounts {
-        let [served, frozen, arriving] = [&self.owned, &self.frozen, &self.importing]
-            .map(|set| u32::try_from(set.len()).expect("few"));
+        let [served, frozen, arriving] =
+            [&self.owned_slots, &self.frozen_slots, &self.importing_slots]
+                .map(|set| u32::try_from(set.len()).expect("few"));
         SlotCounts { served, frozen, arriving }
     }
 
@@ -263,9 +264,10 @@ impl Model {
             }
             Event::CreateSlot(slot) => {
                 let slot = slot.number();
-                let is_moving = self.frozen.contains(&slot) || self.importing.contains(&slot);
+                let is_moving =
+                    self.frozen_slots.contains(&slot) || self.importing_slots.contains(&slot);
                 if !is_moving {
-                    self.owned.insert(slot);
+                    self.owned_slots.insert(slot);
                 }
                 Output::SlotOpResult(!is_moving)
             }
@@ -275,21 +277,21 @@ impl Model {
             }
             Event::FreezeSlot(slot) => {
                 let slot = slot.number();
-                Output::SlotOpResult(self.frozen.contains(&slot) || self.freeze(slot))
+                Output::SlotOpResult(self.frozen_slots.contains(&slot) || self.freeze(slot))
             }
             Event::DropSlot(slot) => Output::SlotOpResult(self.drop_slot(slot.number())),
             Event::BeginImport(slot) => {
                 let slot = slot.number();
-                let is_here = self.owned.contains(&slot) || self.frozen.contains(&slot);
+                let is_here = self.owned_slots.contains(&slot) || self.frozen_slots.contains(&slot);
                 if !is_here {
-                    self.importing.insert(slot);
+                    self.importing_slots.insert(slot);
                 }
                 Output::SlotOpResult(!is_here)
             }
             Event::EndImport(slot, content) => {
-                let was_arriving = self.importing.remove(&slot.number());
+                let was_arriving = self.importing_slots.remove(&slot.number());
                 if was_arriving {
-                    self.owned.insert(slot.number());
+                    self.owned_slots.insert(slot.number());
                     self.keys.extend(content.clone());
                 }
                 Output::SlotOpResult(was_arriving)
@@ -298,15 +300,15 @@ impl Model {
     }
 
     fn freeze(&mut self, slot: u16) -> bool {
-        self.owned.remove(&slot) && self.frozen.insert(slot)
+        self.owned_slots.remove(&slot) && self.frozen_slots.insert(slot)
     }
 
     fn drop_slot(&mut self, slot: u16) -> bool {
-        if self.owned.contains(&slot) {
+        if self.owned_slots.contains(&slot) {
             return false;
         }
-        self.frozen.remove(&slot);
-        self.importing.remove(&slot);
+        self.frozen_slots.remove(&slot);
+        self.importing_slots.remove(&slot);
         self.keys.retain(|key, _| Slot::of_key(key).number() != slot);
         true
     }

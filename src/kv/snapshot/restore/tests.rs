@@ -188,7 +188,7 @@ fn frozen(number: u16, since: u64) -> Vec<u8> {
     [&[kind::FROZEN_SLOT][..], &number.to_le_bytes(), &since.to_le_bytes()].concat()
 }
 
-fn importing(number: u16, flags: u8) -> Vec<u8> {
+fn importing_record(number: u16, flags: u8) -> Vec<u8> {
     importing_record_at(number, 0, flags)
 }
 
@@ -200,16 +200,23 @@ fn importing_record_at(number: u16, next: u64, flags: u8) -> Vec<u8> {
 #[test]
 fn each_slot_has_one_state() {
     let (header, end) = (bare_header(), end_record(0, 0));
-    assert_ok(&[&header, &served(1, 2), &served(4, 9), &frozen(3, 5), &importing(16_383, 3), &end]);
+    assert_ok(&[
+        &header,
+        &served(1, 2),
+        &served(4, 9),
+        &frozen(3, 5),
+        &importing_record(16_383, 3),
+        &end,
+    ]);
     let bad = RestoreError::BadSlot;
     assert_eq!(error_of(&[&header, &served(1, 2), &served(3, 3)]), bad(3), "a run cut in two");
     assert_eq!(error_of(&[&header, &served(2, 1)]), bad(2));
     assert_eq!(error_of(&[&header, &served(2, 16_384)]), bad(2));
     assert_eq!(error_of(&[&header, &served(1, 2), &frozen(2, 5)]), bad(2), "served too");
-    assert_eq!(error_of(&[&header, &frozen(2, 5), &importing(2, 0)]), bad(2), "twice");
+    assert_eq!(error_of(&[&header, &frozen(2, 5), &importing_record(2, 0)]), bad(2), "twice");
     assert_eq!(error_of(&[&header, &frozen(2, 6)]), bad(2), "frozen by an entry to come");
-    assert_eq!(error_of(&[&header, &importing(2, 4)]), bad(2), "an unknown flag");
-    assert_eq!(error_of(&[&header, &importing(16_384, 0)]), bad(16_384));
+    assert_eq!(error_of(&[&header, &importing_record(2, 4)]), bad(2), "an unknown flag");
+    assert_eq!(error_of(&[&header, &importing_record(16_384, 0)]), bad(16_384));
     let error = error_of(&[&header, &importing_record_at(2, u64::MAX, 2)]);
     assert_eq!(error, bad(2), "no piece could follow");
     let misplaced = RestoreError::MisplacedRecord;
@@ -220,7 +227,7 @@ fn each_slot_has_one_state() {
     assert_eq!(error_of(&[&header, &slot_record(home)]), bad(home), "a slot that is not here");
     let key = end_record(0, 1);
     assert_ok(&[&header, &frozen(home, 5), &slot_record(home), &key_record(b"k"), &key]);
-    assert_ok(&[&header, &importing(home, 2), &slot_record(home), &key_record(b"k"), &key]);
+    assert_ok(&[&header, &importing_record(home, 2), &slot_record(home), &key_record(b"k"), &key]);
 }
 
 #[test]

@@ -112,7 +112,7 @@ impl<'a> Parser<'a, '_> {
                 self.next_token().map(ParseStep::BeginValue)
             }
             OpenTable::Object(table, key) => {
-                self.meter.set(table, key, value)?;
+                self.meter.set_entry(table, key, value)?;
                 if self.read_comma_or_close(b'}', "comma or object end")? {
                     return Ok(ParseStep::Complete(Value::Table(table)));
                 }

@@ -62,24 +62,26 @@ impl<'a> Encoder<'a, '_> {
         if let Value::String(text) = key {
             return self.write_string(text.bytes());
         }
-        let unsupported = || error(key.type_name(), "table key must be a number or string");
+        let unsupported =
+            || serialise_error(key.type_name(), "table key must be a number or string");
         self.write_string(
             self.format_number(number::as_number(key).ok_or_else(unsupported)?)?.as_bytes(),
         )
     }
 
     fn write_value(&mut self, value: Value<'a>) -> Result<()> {
-        let text = match value {
-            Value::String(text) => return self.write_string(text.bytes()),
-            Value::Table(table) => return self.begin_table(table),
-            Value::Nil | Value::Null => "null",
-            Value::Boolean(true) => "true",
-            Value::Boolean(false) => "false",
-            _ => &self.format_number(
-                number::as_number(value)
-                    .ok_or_else(|| error(value.type_name(), "type not supported"))?,
-            )?,
-        };
+        let text =
+            match value {
+                Value::String(text) => return self.write_string(text.bytes()),
+                Value::Table(table) => return self.begin_table(table),
+                Value::Nil | Value::Null => "null",
+                Value::Boolean(true) => "true",
+                Value::Boolean(false) => "false",
+                _ => &self
+                    .format_number(number::as_number(value).ok_or_else(|| {
+                        serialise_error(value.type_name(), "type not supported")
+                    })?)?,
+            };
         self.meter.append(&mut self.out, text.as_bytes())
     }
 
@@ -93,7 +95,7 @@ impl<'a> Encoder<'a, '_> {
         let is_sparse = settings.sparse_ratio > 0
             && last > settings.sparse_safe.max(entries.len() * settings.sparse_ratio);
         if is_sparse && settings.sparse_convert == Toggle::Off {
-            return Err(error("table", "excessively sparse array"));
+            return Err(serialise_error("table", "excessively sparse array"));
         }
         if last == 0 || is_sparse {
             self.out.push(b'{');
@@ -118,7 +120,9 @@ impl<'a> Encoder<'a, '_> {
             0,
         )?;
         match self.settings.encode_invalid {
-            Toggle::Off if !number.is_finite() => Err(error("number", "must not be NaN or Inf")),
+            Toggle::Off if !number.is_finite() => {
+                Err(serialise_error("number", "must not be NaN or Inf"))
+            }
             Toggle::Null if !number.is_finite() => Ok("null".into()),
             _ => Ok(number::format_general(number, precision)),
         }
@@ -143,6 +147,6 @@ impl<'a> Encoder<'a, '_> {
     }
 }
 
-fn error(kind: &str, reason: &str) -> Error {
+fn serialise_error(kind: &str, reason: &str) -> Error {
     format!("Cannot serialise {kind}: {reason}").into()
 }

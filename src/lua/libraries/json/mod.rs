@@ -3,7 +3,7 @@
 mod decode;
 mod encode;
 
-use super::{FunctionTable, LibraryKind, LibraryState, install};
+use super::{FunctionTable, LibraryKind, LibraryState, install_library};
 use crate::binding::{Value, meter};
 use crate::native::{Arguments, Error, Result, check_argument};
 use crate::number;
@@ -88,7 +88,7 @@ fn new(run: &mut LibraryState, args: Arguments) -> Result {
     let (table, instance) = (args.meter.new_table()?, run.json_settings.len().max(1));
     run.json_settings.resize_with(instance + 1, || DEFAULT_SETTINGS);
     meter::charge_lookup();
-    install(args.meter.heap, table, LibraryKind::Json, instance);
+    install_library(args.meter.heap, table, LibraryKind::Json, instance);
     Ok(args.set_result(Value::Table(table)))
 }
 
@@ -96,7 +96,7 @@ fn configure_sparse_array(run: &mut LibraryState, args: Arguments) -> Result {
     check_argument_count(args, 3)?;
     let settings = settings(run);
     Ok(args.meter.push_results([
-        toggle(args, &mut settings.sparse_convert, false)?,
+        update_toggle(args, &mut settings.sparse_convert, false)?,
         update_integer(args, 1, &mut settings.sparse_ratio, 0, INT_MAX)?,
         update_integer(args, 2, &mut settings.sparse_safe, 0, INT_MAX)?,
     ]))
@@ -109,7 +109,7 @@ fn single_integer_option(args: Arguments, setting: &mut usize, max: usize) -> Re
 
 fn single_toggle_option(args: Arguments, setting: &mut Toggle, allows_null: bool) -> Result {
     check_argument_count(args, 1)?;
-    Ok(args.set_result(toggle(args, setting, allows_null)?))
+    Ok(args.set_result(update_toggle(args, setting, allows_null)?))
 }
 
 fn check_argument_count(args: Arguments, count: usize) -> Result<()> {
@@ -133,7 +133,11 @@ fn update_integer<'a>(
     Ok(number::count_to_value(*setting))
 }
 
-fn toggle<'a>(args: Arguments<'a>, setting: &mut Toggle, allows_null: bool) -> Result<Value<'a>> {
+fn update_toggle<'a>(
+    args: Arguments<'a>,
+    setting: &mut Toggle,
+    allows_null: bool,
+) -> Result<Value<'a>> {
     *setting = match args.get(0) {
         Value::Nil => *setting,
         Value::Boolean(false) => Toggle::Off,

@@ -55,7 +55,7 @@ struct World {
     schedule_number: u64,
     delayed_changes: Vec<CatalogueChange>,
     backups: BTreeMap<String, Backup>,
-    unmounted: BTreeSet<NodeId>,
+    unmounted_nodes: BTreeSet<NodeId>,
     busy_nodes: BTreeSet<NodeId>,
     /// The number of faults that have destroyed backup files.
     loss_count: u64,
@@ -80,7 +80,7 @@ struct Worker<'a> {
     /// [`World::loss_count`] when this worker last verified a backup.
     losses_seen: Option<u64>,
     /// [`World::restore_changes`] when this worker started.
-    restores: u64,
+    restore_changes_seen: u64,
 }
 
 impl Backup {
@@ -127,7 +127,7 @@ impl World {
         }
     }
 
-    fn run_node(&mut self, node: NodeId, takes: bool) -> Result<(), Failure> {
+    fn run_node(&mut self, node: NodeId, takes: bool) -> Result<(), BackupFailure> {
         if !self.busy_nodes.insert(node) {
             return Ok(());
         }
@@ -139,9 +139,10 @@ impl World {
         result
     }
 
-    fn run_tasks(&mut self, node: NodeId, tasks: &Tasks) -> Result<(), Failure> {
-        let restores = self.restore_changes;
-        let mut worker = Worker { restores, world: self, node, is_dead: false, losses_seen: None };
+    fn run_tasks(&mut self, node: NodeId, tasks: &Tasks) -> Result<(), BackupFailure> {
+        let restore_changes_seen = self.restore_changes;
+        let mut worker =
+            Worker { restore_changes_seen, world: self, node, is_dead: false, losses_seen: None };
         BackupRunner::new(node, &mut worker).run(tasks)
     }
 
@@ -161,8 +162,10 @@ impl World {
                     self.delayed_changes.swap_remove(self.rng.usize(..self.delayed_changes.len()));
                 self.apply(&change);
             }
-            45..49 if self.storage == Storage::NetworkShare => _ = self.unmounted.insert(node),
-            49..70 => _ = self.unmounted.remove(&node),
+            45..49 if self.storage == Storage::NetworkShare => {
+                _ = self.unmounted_nodes.insert(node);
+            }
+            49..70 => _ = self.unmounted_nodes.remove(&node),
             70 => {
                 let (disk, first) = (self.rng.u64(..4), self.rng.u64(..2));
                 self.lose_parts(|_, part| part.0 == disk && part.1 >= first);
@@ -208,8 +211,8 @@ impl World {
         };
         let stored: Vec<_> = present.into_iter().map(stored).collect();
         let (earlier, seed) = (self.restore_source.clone(), self.seed);
-        let resumed = earlier.as_ref().map(|it| self.backups[it].id);
-        let query = Criteria { source: None, target: Some(OWN_CLUSTER), resumed };
+        let resumed_backup = earlier.as_ref().map(|it| self.backups[it].id);
+        let query = Criteria { source: None, target_cluster: Some(OWN_CLUSTER), resumed_backup };
         let candidates = query.candidates(&stored).unwrap_or_else(|_| {
             self.events.insert("is one of two clusters'".to_owned());
             Criteria { source: Some(OWN_CLUSTER), ..query }.candidates(&stored).unwrap()
@@ -258,7 +261,8 @@ impl Worker<'_> {
         {
             return Err("it fails".to_owned());
         }
-        let is_local = world.storage == Storage::LocalDisks || world.unmounted.contains(&self.node);
+        let is_local =
+            world.storage == Storage::LocalDisks || world.unmounted_nodes.contains(&self.node);
         Ok(if is_local { self.node.0 } else { 0 })
     }
 
@@ -273,7 +277,7 @@ impl Worker<'_> {
         assert_eq!(run.cluster, OWN_CLUSTER, "seed {seed}: {location}");
         // A restore may choose a backup whose deletion is already decided.
         let is_source = self.world.restore_source.as_deref() == Some(location)
-            && self.restores == self.world.restore_changes;
+            && self.restore_changes_seen == self.world.restore_changes;
         assert!(!is_source, "seed {seed}: a restore needs {location}");
         let is_later = |it: &Backup| {
             it.listed_at.zip(run.listed_at).is_some_and(|(a, b)| a.0 > b.0 && a.1 == b.1)
@@ -369,7 +373,7 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
         world.has_faults = true;
         (0..25).for_each(|_| world.run_random_node());
 
-        (world.has_faults, world.unmounted) = (false, BTreeSet::new());
+        (world.has_faults, world.unmounted_nodes) = (false, BTreeSet::new());
         world.restore_source = None;
         world.set_schedule("a", 2, 0);
         for node in NODE_IDS {
@@ -416,12 +420,12 @@ fn world_with_backups(storage: Storage, keep: u32, takers: &[u64]) -> World {
 fn an_unmounted_share_gets_no_backup_and_keeps_its_entries() {
     let mut world = world_with_backups(Storage::NetworkShare, 2, &[1, 1, 1]);
     let (before, node) = (world.catalogue.clone(), NodeId(2));
-    world.unmounted.extend(NODE_IDS);
+    world.unmounted_nodes.extend(NODE_IDS);
     assert!(world.run_node(NodeId(1), true).unwrap_err().misses_backups);
     let tasks = Tasks { back_up: Some(String::new()), doubts_directory: true, ..Tasks::default() };
     assert!(!world.run_tasks(node, &tasks).unwrap_err().misses_backups);
     assert_eq!((&world.catalogue, world.backups.len()), (&before, 3));
-    world.unmounted.clear();
+    world.unmounted_nodes.clear();
     world.run_node(NodeId(1), true).unwrap();
     assert_eq!((world.catalogue.backups.len(), world.intact_count()), (2, 2));
 }

@@ -32,12 +32,17 @@ impl World {
 
     /// Submits an operator's command. If it is accepted, applies it and checks the result.
     fn submit(&mut self, command: Command) -> Result<(), Violation> {
-        self.request(&Request { command, time: self.now(), is_forced: false, memory: None })
+        self.request(&Request {
+            command,
+            time: self.now(),
+            is_forced: false,
+            new_node_memory: None,
+        })
     }
 
     fn request(&mut self, request: &Request) -> Result<(), Violation> {
         let command = loop {
-            let (now, down) = (self.now(), &self.down.keys().copied().collect());
+            let (now, down) = (self.now(), &self.down_since.keys().copied().collect());
             let (master, settled_groups) = (&self.master, &BTreeSet::new());
             let view = View { master, version: self.version, leader: NodeId(1), settled_groups };
             match self.supervisor.admit(now, view, down, request) {
@@ -47,7 +52,7 @@ impl World {
             }
         };
         let (before, held, policy) =
-            (self.master.latest().clone(), self.usage(), self.master.policy().clone());
+            (self.master.latest().clone(), self.bytes_by_node(), self.master.policy().clone());
         if self.apply(&command).is_err() || request.is_forced {
             return Ok(());
         }
@@ -67,10 +72,12 @@ impl World {
     }
 
     fn add_node(&mut self, id: u64, mebibytes: u64, zone: &str) -> Result<(), Violation> {
-        let (command, memory) = (Command::AddNodeIn(node(id), zone.to_owned()), mebibytes << 20);
+        let (command, memory) =
+            (Command::AddNodeIn(node_info(id), zone.to_owned()), mebibytes << 20);
         self.start(id, zone);
         self.report(id).memory = memory;
-        let request = Request { command, time: self.now(), is_forced: false, memory: Some(memory) };
+        let request =
+            Request { command, time: self.now(), is_forced: false, new_node_memory: Some(memory) };
         let result = self.request(&request);
         self.reports.retain(|node, _| self.master.latest().node(*node).is_some());
         result
@@ -99,7 +106,7 @@ impl World {
     }
 
     fn fullest_percent(&self) -> u64 {
-        let usage = self.usage();
+        let usage = self.bytes_by_node();
         usage.iter().map(|(node, bytes)| bytes * 100 / self.reports[node].memory).max().unwrap()
     }
 
@@ -164,7 +171,11 @@ fn a_small_node_moves_its_whole_replica_to_a_large_spare() {
 fn a_just_emptied_node_takes_slots_from_full_nodes() {
     let mut world = World::with_gathered_slots(&[1_280, 1_280, 1_280, 1_920], 0);
     world.run(20);
-    assert!(world.usage().len() == 4 && world.fullest_percent() < 62, "{:?}", world.usage());
+    assert!(
+        world.bytes_by_node().len() == 4 && world.fullest_percent() < 62,
+        "{:?}",
+        world.bytes_by_node()
+    );
 }
 
 #[test]
@@ -179,9 +190,9 @@ fn a_node_counts_as_replaced_only_if_all_its_replicas_have_a_place() {
 #[test]
 fn nodes_are_filled_by_the_share_of_their_memory_or_of_maxmemory() {
     let world = World::converged_with_memory(&[1_200, 1_200, 1_200, 1_200, 150]);
-    for (node, bytes) in world.usage() {
+    for (node, bytes) in world.bytes_by_node() {
         let percent = bytes * 100 / world.reports[&node].memory;
-        assert!((52..70).contains(&percent), "{:?}", world.usage());
+        assert!((52..70).contains(&percent), "{:?}", world.bytes_by_node());
     }
 
     let mut world = World::with_gathered_slots(&[8_192; 4], 0);
@@ -219,7 +230,9 @@ fn an_oversized_change_is_rejected_unless_forced() {
             Err(Violation::TooFull { .. })
         ));
         let command = set_replicas(5);
-        world.request(&Request { command, time: Time(0), is_forced: true, memory: None }).unwrap();
+        world
+            .request(&Request { command, time: Time(0), is_forced: true, new_node_memory: None })
+            .unwrap();
         assert_eq!(world.fullest_percent(), 102);
     }
 }
@@ -242,7 +255,7 @@ fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
         world.converge();
         let mut groups = world.map().all_groups();
         assert!(groups.all(|it| it.members.len() == 3 && !it.members.contains(&NodeId(3))));
-        assert!(world.fullest_percent() < 80, "{:?}", world.usage());
+        assert!(world.fullest_percent() < 80, "{:?}", world.bytes_by_node());
     }
 }
 
@@ -289,7 +302,7 @@ fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
     world.set_maintenance(4, true);
     world.kill([5]);
     assert!(matches!(world.drain(1), Err(Violation::Down { node: NodeId(5), .. })));
-    world.down.clear();
+    world.down_since.clear();
     world.drain(1).unwrap();
     assert_eq!(world.members(1), [2, 3, 5]);
     assert!(matches!(world.drain(2), Err(Violation::InMaintenance { node: NodeId(4), .. })));
@@ -364,7 +377,9 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
     world.run(10);
     let command = Command::Arrange(Layout::Pinned);
     assert!(matches!(world.submit(command.clone()), Err(Violation::UnknownSize(_))));
-    world.request(&Request { command, time: world.now(), is_forced: true, memory: None }).unwrap();
+    world
+        .request(&Request { command, time: world.now(), is_forced: true, new_node_memory: None })
+        .unwrap();
     assert_eq!(world.owner_count(), 1);
 }
 
@@ -412,7 +427,7 @@ fn only_evictable_bytes_count_as_free_for_a_drain_or_repair() {
             } else {
                 assert_eq!(world.drain(4).is_ok(), fits, "{kept_percent:?}");
             }
-            assert_eq!(world.bytes(NodeId(4)) == 0, fits, "{kept_percent:?}");
+            assert_eq!(world.node_bytes(NodeId(4)) == 0, fits, "{kept_percent:?}");
         }
     }
 }
@@ -424,7 +439,7 @@ fn a_loading_group_does_not_count_as_empty() {
     world.reports.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
     world.run(10);
     let command = Command::Drain(NodeId(1));
-    let request = Request { command, time: Time(0), is_forced: false, memory: None };
+    let request = Request { command, time: Time(0), is_forced: false, new_node_memory: None };
     let (master, settled_groups) = (&world.master, &BTreeSet::new());
     let view = View { master, version: world.version, leader: NodeId(1), settled_groups };
     let now = world.now();
@@ -434,7 +449,11 @@ fn a_loading_group_does_not_count_as_empty() {
 }
 
 /// Applies a random operator command or fault. Fails if the safety check rejects the command.
-fn perturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Violation> {
+fn apply_random_event(
+    world: &mut World,
+    random: &mut fastrand::Rng,
+    zones: u64,
+) -> Result<(), Violation> {
     let map = world.map().clone();
     let (id, group) =
         (random.choice(&map.nodes).unwrap().id, random.choice(&map.groups).unwrap().id);
@@ -456,8 +475,8 @@ fn perturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<
             slots: Slot::all().take(random.usize(..8_000)).collect(),
             to: group,
         })?,
-        12 if world.down.is_empty() && map.meta.members.len() > 2 => world.kill([id.0]),
-        12 => world.down.clear(),
+        12 if world.down_since.is_empty() && map.meta.members.len() > 2 => world.kill([id.0]),
+        12 => world.down_since.clear(),
         13 => world.supervisor = Supervisor::default(),
         14 => {
             world.unreported_groups =
@@ -491,7 +510,7 @@ fn random_changes_stay_safe_and_converge() {
         world.set_policy(Overrides { replace_after_s: Some(10), ..Overrides::default() }).unwrap();
         fill_to_percent(&mut world, random.u64(10..=90));
         for _ in 0..16 {
-            match perturb(&mut world, &mut random, zones) {
+            match apply_random_event(&mut world, &mut random, zones) {
                 Ok(()) => admitted += 1,
                 Err(violation) => _ = refused.insert(violation.remedy()),
             }
@@ -499,7 +518,7 @@ fn random_changes_stay_safe_and_converge() {
         }
         world.unreported_groups.clear();
         world.converge();
-        world.down.clear();
+        world.down_since.clear();
         world.converge();
         let is_explained = world.waits().contains("is drained, but");
         assert!(!world.map().has_drained_members() || is_explained, "{}", world.waits());

@@ -5,7 +5,7 @@ use super::*;
 
 const HEARTBEAT: Micros = Micros(100);
 
-fn config(messages: usize, bytes: usize) -> RaftConfig {
+fn config_with_window(messages: usize, bytes: usize) -> RaftConfig {
     RaftConfig {
         in_flight_messages_max: messages,
         in_flight_bytes_max: bytes,
@@ -25,14 +25,14 @@ fn replicating_progress() -> Progress {
 #[test]
 fn only_one_probe_is_in_flight() {
     let mut progress = Progress::new(NodeId(2), Index(5), Time(0));
-    assert!(progress.may_send(&config(1, 1)));
+    assert!(progress.may_send(&config_with_window(1, 1)));
     progress.append_sent(Time(0), Index(5), 10);
-    assert!(!progress.may_send(&config(1, 1)));
+    assert!(!progress.may_send(&config_with_window(1, 1)));
     // A probe counts as lost only when a heartbeat response arrives a full interval later.
     progress.heartbeat_answered(Time(99), HEARTBEAT);
-    assert!(!progress.may_send(&config(1, 1)));
+    assert!(!progress.may_send(&config_with_window(1, 1)));
     progress.heartbeat_answered(Time(100), HEARTBEAT);
-    assert!(progress.may_send(&config(1, 1)));
+    assert!(progress.may_send(&config_with_window(1, 1)));
 }
 
 #[test]
@@ -54,10 +54,13 @@ fn the_window_fills_by_count_or_bytes_and_empties_by_acknowledgement() {
     let mut progress = replicating_progress();
     progress.append_sent(Time(1), Index(6), 40);
     progress.append_sent(Time(1), Index(7), 40);
-    assert!(progress.may_send(&config(3, 100)));
-    assert!(!progress.may_send(&config(2, 100)) && !progress.may_send(&config(3, 80)));
+    assert!(progress.may_send(&config_with_window(3, 100)));
+    assert!(
+        !progress.may_send(&config_with_window(2, 100))
+            && !progress.may_send(&config_with_window(3, 80))
+    );
     progress.acknowledge(Time(2), Index(7), Index(0));
-    assert!(progress.may_send(&config(1, 1)));
+    assert!(progress.may_send(&config_with_window(1, 1)));
     progress.check_invariants(Index(7));
 }
 
@@ -82,7 +85,7 @@ fn a_heartbeat_response_reveals_lost_appends() {
 fn the_snapshot_state_ends_once_appends_can_resume() {
     let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
     progress.become_snapshot(Time(0));
-    assert!(!progress.may_send(&config(9, 9)) && !progress.reject(Index(9), Index(2)));
+    assert!(!progress.may_send(&config_with_window(9, 9)) && !progress.reject(Index(9), Index(2)));
     progress.acknowledge(Time(0), Index(6), Index(8));
     assert!(progress.awaits_snapshot(), "entry 7 is forgotten");
     progress.acknowledge(Time(0), Index(8), Index(8));
@@ -94,9 +97,9 @@ fn a_failed_snapshot_waits_for_a_heartbeat_response() {
     let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
     progress.become_snapshot(Time(0));
     progress.snapshot_failed(Time(50), LogRange { base: Index(7), last: Index(9) });
-    assert!(!progress.may_send(&config(9, 9)));
+    assert!(!progress.may_send(&config_with_window(9, 9)));
     progress.heartbeat_answered(Time(150), HEARTBEAT);
-    assert!(progress.may_send(&config(9, 9)));
+    assert!(progress.may_send(&config_with_window(9, 9)));
 }
 
 #[test]

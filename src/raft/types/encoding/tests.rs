@@ -79,7 +79,7 @@ fn golden_messages() -> Vec<(Message, Vec<u8>)> {
 }
 
 /// Checks encoding and decoding against the golden bytes, then decodes truncated and randomly corrupted copies.
-fn check<T: Debug + PartialEq>(
+fn check_encoding<T: Debug + PartialEq>(
     (value, golden): &(T, Vec<u8>),
     encode: fn(&T, &mut Vec<u8>),
     decode: fn(&[u8]) -> Result<T, DecodeError>,
@@ -110,7 +110,7 @@ fn check<T: Debug + PartialEq>(
 #[test]
 fn messages_have_the_documented_bytes_and_survive_damage() {
     for case in golden_messages() {
-        check(&case, Message::encode, Message::decode);
+        check_encoding(&case, Message::encode, Message::decode);
     }
 }
 
@@ -127,18 +127,22 @@ fn the_schema_has_an_example_of_each_message() {
 #[test]
 fn stored_values_have_the_documented_bytes_and_survive_damage() {
     let command = (entry(EntryKind::Command, b"a"), bytes!(1 [4] [5] [6] 1 [1] b'a'));
-    check(&command, Entry::encode, Entry::decode);
+    check_encoding(&command, Entry::encode, Entry::decode);
     for (vote, bytes) in [(None, bytes!(1 [4] 0)), (Some(NodeId(2)), bytes!(1 [4] 1 [2]))] {
-        check(&(HardState { term: Term(4), vote }, bytes), HardState::encode, HardState::decode);
+        check_encoding(
+            &(HardState { term: Term(4), vote }, bytes),
+            HardState::encode,
+            HardState::decode,
+        );
     }
     let configuration = Configuration::new([NodeId(9)]);
     let change = entry(EntryKind::Configuration, &configuration.encode());
-    check(&(change, bytes!(1 [4] [5] [6] 3 [16] [1] [9])), Entry::encode, Entry::decode);
+    check_encoding(&(change, bytes!(1 [4] [5] [6] 3 [16] [1] [9])), Entry::encode, Entry::decode);
     let snapshot =
         SnapshotMeta { index: Index(5), term: Term(4), timestamp: WallTime(6), configuration };
     let joiner = (SnapshotMeta::default(), bytes!(1[0][0][0][8][0]));
     for case in [(snapshot, bytes!(1[5][4][6][16][1][9])), joiner] {
-        check(&case, SnapshotMeta::encode, SnapshotMeta::decode);
+        check_encoding(&case, SnapshotMeta::encode, SnapshotMeta::decode);
     }
 }
 

@@ -70,7 +70,11 @@ impl LogContents {
 
     /// Whether an empty segment has room for its preamble and for the largest batch of `records`, however many logs
     /// they create.
-    pub(super) fn fits(&self, records: &[(GroupId, Record)], segment_bytes: u64) -> bool {
+    pub(super) fn fits_in_segment(
+        &self,
+        records: &[(GroupId, Record)],
+        segment_bytes: u64,
+    ) -> bool {
         let mut logs = self.logs.len() as u64;
         let mut batch_bytes = self.entry_bytes_max.max(segment_bytes / 4);
         for (log, record) in records {
@@ -229,8 +233,8 @@ pub(super) fn encode_entry(entry: &Entry) -> EntryRecord {
 
 fn encode_data_loss(doubt: Doubt) -> LossRecord {
     let kind = match doubt {
-        Doubt::Entries => LossRecord::ENTRIES,
-        Doubt::Votes => LossRecord::VOTES,
+        Doubt::Entries => LossRecord::LOST_ENTRIES,
+        Doubt::Votes => LossRecord::LOST_VOTES,
         Doubt::Blank => LossRecord::LOST_ALL,
     };
     // Use the maximum index, because recovery drops all entries after `resume_after`.
@@ -241,8 +245,8 @@ fn to_stored_log(reset: SnapshotMark, group: RecoveredGroup) -> Option<StoredLog
     let HardStateRecord { term, vote } = group.hard_state.unwrap_or_default();
     let doubt = match group.data_loss.map(|doubt| doubt.kind) {
         None => None,
-        Some(LossRecord::ENTRIES) => Some(Doubt::Entries),
-        Some(LossRecord::VOTES) => Some(Doubt::Votes),
+        Some(LossRecord::LOST_ENTRIES) => Some(Doubt::Entries),
+        Some(LossRecord::LOST_VOTES) => Some(Doubt::Votes),
         Some(LossRecord::LOST_ALL) => Some(Doubt::Blank),
         Some(_) => return None,
     };

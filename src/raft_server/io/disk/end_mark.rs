@@ -102,7 +102,10 @@ impl EndMarkFile {
 }
 
 /// Reads a directory's end mark. A missing file yields an empty mark.
-pub(super) fn read(directory: &Directory, log: LogConfig) -> Result<EndMark, StorageError> {
+pub(super) fn read_end_mark(
+    directory: &Directory,
+    log: LogConfig,
+) -> Result<EndMark, StorageError> {
     let (path, mut bytes) = (directory.end_mark_path(), Vec::new());
     match File::open(&path).and_then(|file| file.take(EndMark::FILE_BYTES).read_to_end(&mut bytes))
     {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{FutureExt, StreamExt};
 use sunstar_base::GroupId;
-use sunstar_wal::{BatchNumber, Log, SegmentId, Write};
+use sunstar_wal::{BatchNumber, Log, SegmentId, SegmentWrite};
 
 use super::contents::LogContents;
 use super::directory::{Directory, io_error};
@@ -168,7 +168,7 @@ impl Journal {
         reply: &Reply<()>,
     ) -> Result<(), StorageError> {
         let segment_bytes = self.wal.segment_bytes();
-        if !self.contents.fits(&records, segment_bytes) {
+        if !self.contents.fits_in_segment(&records, segment_bytes) {
             let cause = format!(
                 "an entry is too large, or there are too many logs, for segments of {segment_bytes} bytes"
             );
@@ -253,9 +253,9 @@ impl Journal {
     async fn perform_writes(
         &mut self,
         directory: &Arc<Directory>,
-        writes: Vec<Write>,
+        writes: Vec<SegmentWrite>,
     ) -> Result<(), StorageError> {
-        for Write { id, segment, offset, bytes } in writes {
+        for SegmentWrite { id, segment, offset, bytes } in writes {
             self.open_segment(directory, segment).await?.write(directory, bytes, offset).await?;
             self.wal.write_completed(id);
             if offset == 0 {

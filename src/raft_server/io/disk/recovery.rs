@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustix::fs::{Advice, fadvise};
 use sunstar_base::NodeId;
-use sunstar_wal::{BLOCK, BatchNumber, EndMark, LogError, Recovered, Recovery, SegmentId};
+use sunstar_wal::{BLOCK, BatchNumber, EndMark, LogError, RecoveredLog, Recovery, SegmentId};
 
 use super::contents::LogContents;
 use super::directory::{
@@ -40,16 +40,16 @@ pub(super) async fn recover(
     let directory = Arc::new(directory);
     let recovered = read_log(worker, &directory, &marker, &listing.segments).await?;
     let (held, config) = (Arc::clone(&directory), marker.log_config());
-    let mark = worker.run(move |()| end_mark::read(&held, config)).await?;
+    let mark = worker.run(move |()| end_mark::read_end_mark(&held, config)).await?;
     check_tail(&directory, recovered.last_batch(), &mark)?;
-    let Recovered { groups, state, .. } = recovered;
+    let RecoveredLog { groups, log_state, .. } = recovered;
     let contents =
         LogContents::recover(groups).map_err(|it| unusable_error(directory.path(), it))?;
     let held = Arc::clone(&directory);
     let end_mark = worker.run(move |()| EndMarkFile::open(&held, mark)).await?;
     let held = Arc::clone(&directory);
     let marker = worker.run(move |()| clean_up_after_crash(&held, listing, marker)).await?;
-    let mut log = sunstar_wal::Log::resume(marker.log_config(), state);
+    let mut log = sunstar_wal::Log::resume(marker.log_config(), log_state);
     log.forget_retired_groups();
     Ok(RecoveredDir { directory, marker, end_mark, contents, log })
 }
@@ -107,7 +107,7 @@ async fn read_log(
     directory: &Arc<Directory>,
     marker: &MarkerFile,
     segments: &[SegmentId],
-) -> Result<Recovered, StorageError> {
+) -> Result<RecoveredLog, StorageError> {
     let config = marker.log_config();
     let read = |segment, count| {
         let path = directory.segment_path(segment);

@@ -224,8 +224,9 @@ impl SpareSegments {
             return;
         }
         let directory = Arc::clone(directory);
-        self.removals
-            .push(self.worker.queue_job(move |marker| remove(&directory, marker, segments)));
+        self.removals.push(
+            self.worker.queue_job(move |marker| remove_segment_files(&directory, marker, segments)),
+        );
     }
 }
 
@@ -262,7 +263,7 @@ fn create_segment_file(
 }
 
 /// Removes spare segments, or returns them if the disk has no room for a marker without them.
-fn remove(
+fn remove_segment_files(
     directory: &Directory,
     marker: &mut MarkerFile,
     segments: Vec<SegmentId>,

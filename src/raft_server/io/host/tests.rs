@@ -56,7 +56,7 @@ impl TestNode {
         }
     }
 
-    fn io(&self) -> IoConfig {
+    fn io_config(&self) -> IoConfig {
         self.temp_dir.path().join("data").into()
     }
 
@@ -65,7 +65,8 @@ impl TestNode {
     }
 
     fn spawn_on(&self, backend: IoBackend, group: &GroupConfig) -> Handle<AppendMachine> {
-        let host = HostHandle::spawn(self.config(), IoConfig { backend, ..self.io() }).unwrap();
+        let host =
+            HostHandle::spawn(self.config(), IoConfig { backend, ..self.io_config() }).unwrap();
         host.start(group.clone(), AppendMachine::default).wait().unwrap()
     }
 }
@@ -159,7 +160,7 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
     let tls = TlsConfig::from_pem_files(&own, &own, &authority.file).unwrap();
     let servers =
         [(&sites[0], IoBackend::Auto), (&sites[1], IoBackend::Epoll)].map(|(site, backend)| {
-            let io = IoConfig { backend, tls: Some(tls.clone()), ..site.io() };
+            let io = IoConfig { backend, tls: Some(tls.clone()), ..site.io_config() };
             let host = HostHandle::spawn(site.config(), io).unwrap();
             host.start(group_config(&sites), AppendMachine::default).wait().unwrap()
         });
@@ -177,7 +178,7 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
 /// from that command on.
 fn kill_and_zero_from(site: &TestNode, server: &Handle<AppendMachine>, command: &[u8]) {
     let files = ["segment-0.log", "log-end", "raft-host"];
-    let [segment, mark, marker] = files.map(|name| site.io().directory.join(name));
+    let [segment, mark, marker] = files.map(|name| site.io_config().directory.join(name));
     let mut log = fs::read(&segment).unwrap();
     let at = log.windows(command.len()).position(|it| it == command).unwrap() / BLOCK * BLOCK;
     let kept = SegmentView::parse(SegmentId(0), &log[..at]).batches.len() as u64;
@@ -208,9 +209,9 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
     kill_and_zero_from(&sites[2], &servers[2], b"command-20");
     stop_host(&servers[0]);
 
-    let error = HostHandle::spawn(sites[2].config(), sites[2].io()).unwrap_err().to_string();
+    let error = HostHandle::spawn(sites[2].config(), sites[2].io_config()).unwrap_err().to_string();
     assert!(error.contains("`log-end` says") && error.contains("start it empty"), "{error}");
-    fs::remove_dir_all(sites[2].io().directory).unwrap();
+    fs::remove_dir_all(sites[2].io_config().directory).unwrap();
     let servers = [2, 1, 0].map(|at| sites[at].spawn(&group));
     for server in &servers {
         assert_eq!(read_machine_state(server), expected);
@@ -226,8 +227,8 @@ fn a_sole_host_starts_after_tail_loss_if_its_mark_is_deleted() {
         server.submit(command).wait().unwrap();
     }
     kill_and_zero_from(&site, &server, b"lost command");
-    HostHandle::spawn(site.config(), site.io()).unwrap_err();
-    fs::remove_file(site.io().directory.join("log-end")).unwrap();
+    HostHandle::spawn(site.config(), site.io_config()).unwrap_err();
+    fs::remove_file(site.io_config().directory.join("log-end")).unwrap();
     let server = site.spawn(&group_config([&site]));
     assert_eq!(read_machine_state(&server), b"kept");
     stop_host(&server);
@@ -238,7 +239,7 @@ fn a_host_in_the_callers_executor_frees_its_port_and_directory_when_it_stops() {
     let site = TestNode::new(1);
     run_test(async {
         for round in 1..=3 {
-            let host = Host::open(site.config(), site.io()).await.unwrap();
+            let host = Host::open(site.config(), site.io_config()).await.unwrap();
             let server = host.start(group_config([&site]), AppendMachine::default).await.unwrap();
             assert_eq!(server.submit([0]).await.unwrap(), round);
             host.stop().await.unwrap();
@@ -251,11 +252,11 @@ fn a_host_in_the_callers_executor_frees_its_port_and_directory_when_it_stops() {
 fn a_wrong_setting_creates_nothing() {
     let site = TestNode::new(1);
     let refused = |change: fn(&mut HostConfig, &mut IoConfig), remedy: &str| {
-        let (mut config, mut io) = (site.config(), site.io());
+        let (mut config, mut io) = (site.config(), site.io_config());
         change(&mut config, &mut io);
         let error = HostHandle::spawn(config, io).unwrap_err();
         assert!(error.to_string().contains(remedy), "{error}");
-        assert!(!site.io().directory.exists());
+        assert!(!site.io_config().directory.exists());
     };
     refused(|config, _| config.node = NodeId(0), "count from 1");
     refused(|config, _| config.address = "127.0.0.1".into(), "must be a host and a port");
@@ -267,8 +268,8 @@ fn a_wrong_setting_creates_nothing() {
 #[test]
 fn a_directory_in_use_is_refused_and_leaves_the_port_free() {
     let (first, second) = (TestNode::new(1), TestNode::new(1));
-    let host = HostHandle::spawn(first.config(), first.io()).unwrap();
-    let error = HostHandle::spawn(second.config(), first.io()).unwrap_err();
+    let host = HostHandle::spawn(first.config(), first.io_config()).unwrap();
+    let error = HostHandle::spawn(second.config(), first.io_config()).unwrap_err();
     assert!(matches!(error, Error::Rejected(Reason::Storage(_))), "{error}");
     TcpListener::bind(second.port.address).unwrap();
     host.stop().wait().unwrap();
@@ -279,7 +280,11 @@ fn a_spawned_host_honours_thread_name_cpu_and_listen_address() {
     let (site, elsewhere) = (TestNode::new(7), ReservedPort::new());
     let allowed = sched_getaffinity(None).unwrap();
     let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| allowed.is_set(cpu)).unwrap();
-    let io = IoConfig { cpu: Some(cpu), listen: Some(elsewhere.address.to_string()), ..site.io() };
+    let io = IoConfig {
+        cpu: Some(cpu),
+        listen: Some(elsewhere.address.to_string()),
+        ..site.io_config()
+    };
     let host = HostHandle::spawn(site.config(), io).unwrap();
     let server = host.start(group_config([&site]), AppendMachine::default).wait().unwrap();
     let seen = server.read_stale(|_| (thread::current(), sched_getaffinity(None).unwrap()));

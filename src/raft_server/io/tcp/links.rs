@@ -15,7 +15,7 @@ use super::connection::Connection;
 use super::faults::{Fault, FaultLog};
 use super::queues::Inbox;
 use super::socket::{Listener, Socket};
-use super::wire::{Decoded, Decoder, Greeting, Packet, WireError};
+use super::wire::{DecodedPacket, Decoder, Greeting, Packet, WireError};
 use crate::api::members::Address;
 use crate::io::timers::sleep;
 #[cfg(feature = "tls")]
@@ -189,7 +189,7 @@ impl ConnectionPool {
                     return Err(Fault::Closed);
                 }
                 burst += bytes.len();
-                while !bytes.is_empty() && items.last() != Some(&Decoded::Goodbye) {
+                while !bytes.is_empty() && items.last() != Some(&DecodedPacket::Goodbye) {
                     items.extend(decoder.next_packet(&mut bytes)?);
                 }
                 Ok(())
@@ -198,13 +198,15 @@ impl ConnectionPool {
             connection.idle.set(0);
             for item in items.drain(..) {
                 match item {
-                    Decoded::Greeting(greeting) => {
+                    DecodedPacket::Greeting(greeting) => {
                         #[cfg(feature = "tls")]
                         channel.check_peer_name(&greeting.address)?;
                         self.handle_greeting(connection, greeting);
                     }
-                    Decoded::Frame(frame) => self.inbox.borrow_mut().push(Arrival::Frame(frame)),
-                    Decoded::Goodbye => {
+                    DecodedPacket::Frame(frame) => {
+                        self.inbox.borrow_mut().push(Arrival::Frame(frame));
+                    }
+                    DecodedPacket::Goodbye => {
                         connection.has_heard_goodbye.set(true);
                         self.begin_close(connection);
                         connection.wake_writer();

@@ -49,7 +49,7 @@ pub(super) struct Packet {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Decoded {
+pub(super) enum DecodedPacket {
     Greeting(Greeting),
     Frame(Vec<u8>),
     Goodbye,
@@ -118,7 +118,10 @@ impl Packet {
 
 impl Decoder {
     /// Takes bytes from the front of `bytes` until an item is complete. Returns `None` if they run out before.
-    pub(super) fn next_packet(&mut self, bytes: &mut &[u8]) -> Result<Option<Decoded>, WireError> {
+    pub(super) fn next_packet(
+        &mut self,
+        bytes: &mut &[u8],
+    ) -> Result<Option<DecodedPacket>, WireError> {
         if self.stage == DecodeStage::Preamble && !self.take_preamble(bytes)? {
             return Ok(None);
         }
@@ -132,7 +135,7 @@ impl Decoder {
         }
         let max = match self.stage {
             DecodeStage::Frames if self.header_u32(0) == GOODBYE_MARKER => {
-                return Ok(Some(Decoded::Goodbye));
+                return Ok(Some(DecodedPacket::Goodbye));
             }
             DecodeStage::Frames => FRAME_BYTES_MAX,
             DecodeStage::Preamble | DecodeStage::Greeting => GREETING_BYTES_MAX,
@@ -150,9 +153,9 @@ impl Decoder {
         self.header_bytes = 0;
         let body = std::mem::take(&mut self.body);
         if std::mem::replace(&mut self.stage, DecodeStage::Frames) == DecodeStage::Frames {
-            return Ok(Some(Decoded::Frame(body)));
+            return Ok(Some(DecodedPacket::Frame(body)));
         }
-        Ok(Some(Decoded::Greeting(Greeting::decode(&body).ok_or(WireError::BadGreeting)?)))
+        Ok(Some(DecodedPacket::Greeting(Greeting::decode(&body).ok_or(WireError::BadGreeting)?)))
     }
 
     /// Parses the magic and version. Fails at the first wrong byte, because a foreign client may send only a few.
@@ -221,7 +224,7 @@ mod tests {
         bytes_of(sample_greeting().encode().into_iter().chain(rest))
     }
 
-    fn decode_in_chunks(bytes: &[u8], cut: usize) -> Result<Vec<Decoded>, WireError> {
+    fn decode_in_chunks(bytes: &[u8], cut: usize) -> Result<Vec<DecodedPacket>, WireError> {
         let (mut decoder, mut items) = (Decoder::default(), Vec::new());
         for mut part in bytes.chunks(cut) {
             while !part.is_empty() {
@@ -240,9 +243,10 @@ mod tests {
 
     #[test]
     fn decoding_is_independent_of_read_boundaries() {
-        let frames = [b"xy".to_vec(), Vec::new()].map(Decoded::Frame);
-        let greeting = std::iter::once(Decoded::Greeting(sample_greeting()));
-        let items: Vec<Decoded> = greeting.chain(frames).chain([Decoded::Goodbye]).collect();
+        let frames = [b"xy".to_vec(), Vec::new()].map(DecodedPacket::Frame);
+        let greeting = std::iter::once(DecodedPacket::Greeting(sample_greeting()));
+        let items: Vec<DecodedPacket> =
+            greeting.chain(frames).chain([DecodedPacket::Goodbye]).collect();
         for cut in 1..=sample_stream().len() {
             assert_eq!(decode_in_chunks(&sample_stream(), cut).as_ref(), Ok(&items), "cut {cut}");
         }

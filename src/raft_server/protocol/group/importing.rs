@@ -22,8 +22,8 @@ use crate::protocol::image::{BodyKind, SnapshotHeader};
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::roster::{FoundingRecord, IMPORT_GENERATION, Roster};
 
-const INDEX: Index = Index(1);
-const TERM: Term = Term(1);
+const SNAPSHOT_INDEX: Index = Index(1);
+const SNAPSHOT_TERM: Term = Term(1);
 
 pub(crate) struct Importing {
     header: SnapshotHeader,
@@ -42,9 +42,14 @@ impl Importing {
         };
         let roster = Roster { generation: IMPORT_GENERATION, members, ..charter.first_roster() };
         let ExportPreamble { commands, time, .. } = import.preamble;
-        let mut cut = Cut { index: INDEX, ..Cut::first(charter.log_ids(import.group)) };
+        let mut cut = Cut { index: SNAPSHOT_INDEX, ..Cut::first(charter.log_ids(import.group)) };
         for point in cut.lanes.values_mut() {
-            *point = Point { index: INDEX, term: TERM, timestamp: time, ..Point::default() };
+            *point = Point {
+                index: SNAPSHOT_INDEX,
+                term: SNAPSHOT_TERM,
+                timestamp: time,
+                ..Point::default()
+            };
         }
         Ok(Self {
             header: SnapshotHeader { charter, roster, commands, cut, contents: BodyKind::PLAIN },
@@ -81,14 +86,15 @@ impl Importing {
 
     fn write_logs(&self, context: &mut Context, desk: &mut Backlog, preamble: &ExportPreamble) {
         for log in self.header.charter.log_ids(desk.id) {
-            context.journal.begin_log(log, TERM, INDEX, None);
+            context.journal.begin_log(log, SNAPSHOT_TERM, SNAPSHOT_INDEX, None);
         }
-        let (mut index, mut timestamp) = (INDEX, preamble.time);
+        let (mut index, mut timestamp) = (SNAPSHOT_INDEX, preamble.time);
         for (time, payload) in &preamble.entries {
             let (time, payload) = (*time, Bytes::copy_of(payload));
             // Force increasing timestamps, because entries from two lanes of the old group may have had equal ones.
             (index, timestamp) = (index.next(), time.max(WallTime(timestamp.0.saturating_add(1))));
-            let entry = Entry { term: TERM, index, timestamp, kind: EntryKind::Command, payload };
+            let entry =
+                Entry { term: SNAPSHOT_TERM, index, timestamp, kind: EntryKind::Command, payload };
             context.journal.stage(desk.id, Record::Entry(entry));
         }
         desk.flush(context);

@@ -7,7 +7,7 @@ use sunstar_base::{Index, NodeId};
 
 use super::lane::Lane;
 use super::replica::Replica;
-use super::state::transfers::{IDLE_TIMEOUTS, LaggingMember};
+use super::state::transfers::{IDLE_ELECTION_TIMEOUTS_MAX, LaggingMember};
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
 
@@ -25,7 +25,7 @@ impl Replica {
         transfer: u64,
         chunks: u64,
     ) {
-        let review_at = context.after_timeouts(IDLE_TIMEOUTS);
+        let review_at = context.after_timeouts(IDLE_ELECTION_TIMEOUTS_MAX);
         self.snapshots.laggards.insert(node, LaggingMember { chunks, review_at, lag: u64::MAX });
         if let Some(sending) =
             self.snapshots.sendings.get_mut(&node).filter(|it| it.transfer == transfer)
@@ -40,7 +40,7 @@ impl Replica {
                 return true;
             }
             let lag = self.lanes.iter().filter_map(|lane| lane.raft.lag(node)).sum();
-            laggard.review_at = context.after_timeouts(IDLE_TIMEOUTS);
+            laggard.review_at = context.after_timeouts(IDLE_ELECTION_TIMEOUTS_MAX);
             (1..std::mem::replace(&mut laggard.lag, lag)).contains(&lag)
         });
     }

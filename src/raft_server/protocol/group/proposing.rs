@@ -11,7 +11,7 @@ use super::replica::Replica;
 use crate::api::error::Reason;
 use crate::api::members::Members;
 use crate::protocol::context::Context;
-use crate::protocol::frame::{Denial, GroupMsg};
+use crate::protocol::frame::{ChangeDenial, GroupMsg};
 use crate::protocol::panics::catch_panic;
 use crate::protocol::payload::{Payload, ProposalId};
 use crate::protocol::roster::{Change, IMPORT_GENERATION};
@@ -99,7 +99,7 @@ impl Replica {
     fn validate_change(
         &self,
         (change, expected): &(Change, Option<Members>),
-    ) -> Result<bool, Denial> {
+    ) -> Result<bool, ChangeDenial> {
         let has_pending = |lane: &Lane| {
             self.merge
                 .point(lane.log)
@@ -116,12 +116,12 @@ impl Replica {
             return Ok(true);
         };
         if expected.as_ref().is_some_and(|expected| *expected != seen.old) {
-            return Err(Denial::MembersDiffer(seen.old));
+            return Err(ChangeDenial::MembersDiffer(seen.old));
         }
         let checked = catch_panic(|| self.machine.check_members(&seen))
             .unwrap_or_else(|panic| Err(panic.into()));
         checked.map(|()| true).map_err(|veto| {
-            Denial::Veto(veto.to_string().chars().take(VETO_MESSAGE_CHARS_MAX).collect())
+            ChangeDenial::Veto(veto.to_string().chars().take(VETO_MESSAGE_CHARS_MAX).collect())
         })
     }
 

@@ -139,7 +139,7 @@ impl Replica {
             }
             HostMsg::NotRunning if is_member(self) && !self.absent_peers.contains(&from) => {
                 self.absent_peers.push(from);
-                self.notify(context, PeerEvent::Down(from));
+                self.notify_lanes(context, PeerEvent::Down(from));
             }
             _ => {}
         }
@@ -149,7 +149,11 @@ impl Replica {
     fn mark_present(&mut self, context: &Context, node: NodeId) {
         if let Some(at) = self.absent_peers.iter().position(|&absent| absent == node) {
             self.absent_peers.swap_remove(at);
-            context.peers.latest_event(node).into_iter().for_each(|it| self.notify(context, it));
+            context
+                .peers
+                .latest_event(node)
+                .into_iter()
+                .for_each(|it| self.notify_lanes(context, it));
         }
     }
 
@@ -179,7 +183,7 @@ impl Replica {
             GroupMsg::ChunkPending { transfer_id: transfer } => {
                 self.record_chunk_pending(context, transfer);
             }
-            GroupMsg::FetchProgress { transfer, chunks } => {
+            GroupMsg::FetchProgress { transfer_id: transfer, chunks } => {
                 self.record_fetch_progress(context, from, transfer, chunks);
             }
             GroupMsg::Denied { proposal: ticket, denial } => {
@@ -211,10 +215,10 @@ impl Replica {
             // The peer may have restarted and now run this group. If it does not, it reports its absence again.
             self.absent_peers.retain(|&absent| absent != node);
         }
-        self.notify(context, event);
+        self.notify_lanes(context, event);
     }
 
-    fn notify(&mut self, context: &Context, event: PeerEvent) {
+    fn notify_lanes(&mut self, context: &Context, event: PeerEvent) {
         for lane in &mut self.lanes {
             let input = match event {
                 PeerEvent::Up { node, boot_id } => {

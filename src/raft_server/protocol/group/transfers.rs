@@ -16,7 +16,7 @@ use super::desk::Backlog;
 use super::lane::Lane;
 use super::replica::Replica;
 use super::state::snapshots::WriteState;
-use super::state::transfers::{IDLE_TIMEOUTS, IncomingSnapshot, OutgoingSnapshot};
+use super::state::transfers::{IDLE_ELECTION_TIMEOUTS_MAX, IncomingSnapshot, OutgoingSnapshot};
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
@@ -128,7 +128,8 @@ impl Replica {
         if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer != transfer) {
             let (pipe, theirs) = Pipe::pair();
             let cut = self.snapshots.stored.header.cut.clone();
-            let (count, last, ends_at) = (0, Vec::new(), context.after_timeouts(IDLE_TIMEOUTS));
+            let (count, last, ends_at) =
+                (0, Vec::new(), context.after_timeouts(IDLE_ELECTION_TIMEOUTS_MAX));
             let outgoing = OutgoingSnapshot {
                 transfer,
                 cut,
@@ -150,7 +151,11 @@ impl Replica {
             && !sending.pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
         sending.is_next_wanted |= sequence == sending.count;
-        if is_reading || context.outbox.is_in_flight(from, DedupKey::Chunk { transfer, sequence }) {
+        if is_reading
+            || context
+                .outbox
+                .is_in_flight(from, DedupKey::Chunk { transfer_id: transfer, sequence })
+        {
             self.send(context, from, GroupMsg::ChunkPending { transfer_id: transfer });
         } else if sending.count.checked_sub(1) == Some(sequence) {
             self.send_last_chunk(context, from);
@@ -175,7 +180,11 @@ impl Replica {
             let followed = self.lanes.iter().filter(|lane| !lane.is_leader());
             let leaders = followed.filter_map(|lane| lane.raft.leader());
             for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
-                self.send(context, node, GroupMsg::FetchProgress { transfer, chunks: sequence });
+                self.send(
+                    context,
+                    node,
+                    GroupMsg::FetchProgress { transfer_id: transfer, chunks: sequence },
+                );
             }
         }
     }
@@ -243,7 +252,9 @@ impl Replica {
         }
         // Back off exponentially, because a leader before 0.1.5 answers each retry with another copy of the chunk.
         let silence = context.now.since(*fetching.silent_since.get_or_insert(context.now));
-        let left = Micros((IDLE_TIMEOUTS * context.election_timeout.0).saturating_sub(silence.0));
+        let left = Micros(
+            (IDLE_ELECTION_TIMEOUTS_MAX * context.election_timeout.0).saturating_sub(silence.0),
+        );
         fetching.again_at = context.now + silence.max(context.election_timeout).min(left);
         let has_job = fetching.pipe.is_some();
         if left.0 == 0 || is_repeat && !self.can_reach(context, from) {

@@ -27,7 +27,7 @@ const CPU_WAITS_PER_PERIOD: u64 = 8;
 /// The shortest batching period. A core that would need a shorter one is not short of CPU, and delays nothing.
 const BATCH_PERIOD_MIN: Micros = Micros(1 << 10);
 /// The longest batching period, and so the longest that a request is delayed.
-const PERIOD_MAX: Micros = Micros(1 << 12);
+const BATCH_PERIOD_MAX: Micros = Micros(1 << 12);
 /// The bytes of requests in one batching period from which they are processed without further delay.
 const BATCH_BYTES_MAX: usize = 4 << 10;
 /// The score gained for a period with requests from several senders. Any other period loses 1, so batching starts if
@@ -65,7 +65,7 @@ struct BatchPeriod {
 impl BatchTimer {
     /// Sets the batching period from the core's recent wait for a CPU per event-loop turn.
     pub(crate) fn set_cpu_wait(&mut self, wait: Micros) {
-        let longest = wait.0.saturating_mul(CPU_WAITS_PER_PERIOD).min(PERIOD_MAX.0);
+        let longest = wait.0.saturating_mul(CPU_WAITS_PER_PERIOD).min(BATCH_PERIOD_MAX.0);
         self.period = (longest >= BATCH_PERIOD_MIN.0).then(|| Micros(1 << longest.ilog2()));
     }
 

@@ -2,7 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_kv::first_key;
-use sunstar_wire::client::{BY_SLOT, Operations};
+use sunstar_wire::client::{FLAG_BY_SLOT, Operations};
 
 use super::heat::HotSpots;
 
@@ -45,7 +45,7 @@ impl Locality {
         let operation = operations.nth((position % operations.len().max(1) as u64) as usize);
         let slot = operation.and_then(|operation| operation.slot());
         if let Some((slot, operation)) = slot.zip(operation) {
-            if operation.flags & BY_SLOT == 0 {
+            if operation.flags & FLAG_BY_SLOT == 0 {
                 heat.record(slot, operation.key, self.commands_since_sample as u32);
             } else {
                 let call = Some(operation.value).filter(|call| call.len() <= PARSED_CALL_BYTES_MAX);

@@ -62,7 +62,7 @@ impl MemoryBalancer {
 
 /// Divides the node's `memory` among its cores. Also divides `overdrawn`, the higher limit that applies to entries
 /// without a memory reservation.
-pub(crate) fn divide(tallies: &[CoreStats], memory: u64, overdrawn: u64) -> Vec<CoreShare> {
+pub(crate) fn divide_memory(tallies: &[CoreStats], memory: u64, overdrawn: u64) -> Vec<CoreShare> {
     let add = |sum: UsageBytes, tally: &CoreStats| sum.combine(tally.usage, u64::saturating_add);
     let total = tallies.iter().fold(UsageBytes::default(), add);
     let mut portions: Vec<CoreShare> = tallies
@@ -137,21 +137,21 @@ mod tests {
         CoreStats { usage, demand: MemoryDemand { needed, wanted_bytes, stalled_bytes: 0 } }
     }
 
-    fn shares(tallies: &[CoreStats]) -> (Vec<u64>, bool) {
-        let portions = divide(tallies, 1_000, 1_250);
+    fn core_shares(tallies: &[CoreStats]) -> (Vec<u64>, bool) {
+        let portions = divide_memory(tallies, 1_000, 1_250);
         (portions.iter().map(|it| it.bytes).collect(), portions[0].is_contended)
     }
 
     #[test]
     fn needed_memory_is_granted_first_and_the_rest_is_spread() {
-        assert_eq!(shares(&[report(100, 0, 0), report(0, 0, 0)]), (vec![550, 450], false));
-        assert_eq!(shares(&[report(100, 0, 900), report(0, 800, 0)]), (vec![200, 800], false));
-        assert_eq!(shares(&[report(300, 0, 900), report(0, 800, 0)]), (vec![300, 700], true));
+        assert_eq!(core_shares(&[report(100, 0, 0), report(0, 0, 0)]), (vec![550, 450], false));
+        assert_eq!(core_shares(&[report(100, 0, 900), report(0, 800, 0)]), (vec![200, 800], false));
+        assert_eq!(core_shares(&[report(300, 0, 900), report(0, 800, 0)]), (vec![300, 700], true));
     }
 
     #[test]
     fn a_node_that_holds_too_much_reserves_nothing() {
-        let portions = divide(&[report(1_500, 0, 0), report(500, 0, 10)], 1_000, 1_250);
+        let portions = divide_memory(&[report(1_500, 0, 0), report(500, 0, 10)], 1_000, 1_250);
         let given: Vec<_> =
             portions.iter().map(|it| (it.bytes, it.displayed_bytes, it.state_bytes_max)).collect();
         assert_eq!(given, [(0, 750, 1_500), (0, 250, 500)]);
@@ -164,7 +164,7 @@ mod tests {
             let cores = random.usize(1..10);
             let mut any = || report(random.u64(..100), random.u64(..300), random.u64(..300));
             let tallies: Vec<CoreStats> = (0..cores).map(|_| any()).collect();
-            let portions = divide(&tallies, 1_000, 1_250);
+            let portions = divide_memory(&tallies, 1_000, 1_250);
             assert_eq!(portions.iter().map(|it| it.bytes).sum::<u64>(), 1_000);
             assert_eq!(portions.iter().map(|it| it.displayed_bytes).sum::<u64>(), 1_000);
             assert_eq!(portions.iter().map(|it| it.state_bytes_max).sum::<u64>(), 1_250);

@@ -99,8 +99,8 @@ pub(crate) struct MemoryUsage {
     /// The bytes of the state machine: its data and its working memory.
     pub state: u64,
     /// The part of `state` that is data; 0 unless the cluster has `maxmemory` or evicts.
-    pub data: u64,
-    /// The part of `data` that the cluster's policy may evict.
+    pub data_bytes: u64,
+    /// The part of `data_bytes` that the cluster's policy may evict.
     pub evictable: u64,
     /// The bytes of non-evictable data that prepared transactions are going to remove.
     pub pending_removal: u64,
@@ -113,7 +113,7 @@ pub(crate) struct MemoryUsage {
     /// Frames of reads that are not yet answered.
     pub read_bytes: u64,
     /// The bytes of a snapshot being received, or of the state restored from it.
-    pub incoming: u64,
+    pub incoming_snapshot: u64,
 }
 
 impl MemoryUsage {
@@ -121,13 +121,13 @@ impl MemoryUsage {
     pub(crate) fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);
-        replace(&mut self.data, before.data, after.data);
+        replace(&mut self.data_bytes, before.data_bytes, after.data_bytes);
         replace(&mut self.evictable, before.evictable, after.evictable);
         replace(&mut self.pending_removal, before.pending_removal, after.pending_removal);
         replace(&mut self.reserved, before.reserved, after.reserved);
         replace(&mut self.entry_bytes, before.entry_bytes, after.entry_bytes);
         replace(&mut self.command_bytes, before.command_bytes, after.command_bytes);
         replace(&mut self.read_bytes, before.read_bytes, after.read_bytes);
-        replace(&mut self.incoming, before.incoming, after.incoming);
+        replace(&mut self.incoming_snapshot, before.incoming_snapshot, after.incoming_snapshot);
     }
 }

@@ -4,7 +4,7 @@ use sunstar_base::eviction::Eviction;
 use sunstar_base::{CoreId, GroupId, Index, Term, Time};
 use sunstar_kv::Evictable;
 
-use crate::messages::memory::{Quota, Report, Shortfall};
+use crate::messages::memory::{EvictionQuota, Report, Shortfall};
 
 /// A core's state of eviction and `maxmemory`.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(crate) struct MemoryPressure {
     /// This core's running poll of its groups' leaders for data sizes and eviction candidates.
     pub poll: Option<EvictionPoll>,
     /// The eviction quotas from core 0 that are not yet forwarded to the groups' leaders.
-    pub quotas: Vec<Quota>,
+    pub quotas: Vec<EvictionQuota>,
     /// The node's evictable bytes that commands were using at the last eviction poll, and when that value expires.
     pub in_use_bytes: (u64, Time),
     /// The core's count of evicted keys at the last eviction check, and when that count last rose.
@@ -76,7 +76,7 @@ impl MemoryPressure {
 #[derive(Debug, Default)]
 pub(crate) struct GroupEviction {
     /// The eviction that members have requested and that is not yet proposed.
-    pub quota: Option<Quota>,
+    pub quota: Option<EvictionQuota>,
     /// The position of the last proposed eviction entry, and the bytes that it evicts.
     pub last_proposal: ((Term, Index), u64),
     /// The cached sample of eviction ranks and its expiry. Members that get the same sample make the same choice.

@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use sunstar_kv::RANK_MIN;
+use sunstar_kv::EVICTION_RANK_MIN;
 
-use crate::messages::memory::{Quota, Report, Shortfall};
+use crate::messages::memory::{EvictionQuota, Report, Shortfall};
 
 /// One eviction round frees at most 1/N of the evictable bytes, because the members' sampling errors add up.
 const EVICTION_STEP_DIVISOR: u64 = 4;
@@ -25,11 +25,11 @@ pub(crate) fn compute(
     reports: &[&Report],
     limits: EvictionLimits,
     shortfall: Option<Shortfall>,
-) -> Vec<Quota> {
+) -> Vec<EvictionQuota> {
     let sum = |of: fn(&Report) -> u64| reports.iter().map(|it| of(it)).fold(0, u64::saturating_add);
-    let (data, evictable) = (sum(|it| it.size), sum(|it| it.evictable));
+    let (data, evictable) = (sum(|it| it.size), sum(|it| it.evictable_bytes));
     let excess = data.saturating_sub(sum(|it| it.unconfirmed)).saturating_sub(limits.limit);
-    let freeable = evictable.saturating_sub(sum(|it| it.in_use));
+    let freeable = evictable.saturating_sub(sum(|it| it.in_use_bytes));
     let lack =
         shortfall.map_or(0, |it| it.bytes.saturating_sub(it.node_data_bytes.saturating_sub(data)));
     // Evict nothing for a command that would not fit even after evicting all freeable keys.
@@ -43,8 +43,8 @@ pub(crate) fn compute(
     let mut left = excess.max(for_command).min(evictable.div_ceil(EVICTION_STEP_DIVISOR));
     let (mut shares, mut met, mut rank_min) = (vec![0; reports.len()], 0_u64, u64::MAX);
     // Keys in use are evicted only to meet the limit, never for a command, and only when no other keys are left.
-    if keys.first().is_some_and(|&(rank, ..)| rank >= RANK_MIN) {
-        keys.retain(|&(rank, ..)| rank >= RANK_MIN);
+    if keys.first().is_some_and(|&(rank, ..)| rank >= EVICTION_RANK_MIN) {
+        keys.retain(|&(rank, ..)| rank >= EVICTION_RANK_MIN);
     } else {
         left = left.min(excess);
     }
@@ -57,7 +57,7 @@ pub(crate) fn compute(
         (left, rank_min) = (left.saturating_sub(bytes), rank);
     }
     let shares = reports.iter().zip(shares).filter(|&(_, bytes)| bytes > 0);
-    let quota = |(report, bytes): (&&Report, u64)| Quota {
+    let quota = |(report, bytes): (&&Report, u64)| EvictionQuota {
         group: report.group,
         bytes,
         size_min: report.size.saturating_sub(bytes),
@@ -74,9 +74,9 @@ mod tests {
 
     /// A group whose keys have these levels of coldness, and 100 bytes each.
     fn report(group: u32, levels: &[u64]) -> Report {
-        let sample = levels.iter().map(|level| (level * RANK_MIN, 100)).collect();
+        let sample = levels.iter().map(|level| (level * EVICTION_RANK_MIN, 100)).collect();
         let size = 100 * levels.len() as u64;
-        Report { group: GroupId(group), size, evictable: size, sample, ..Report::default() }
+        Report { group: GroupId(group), size, evictable_bytes: size, sample, ..Report::default() }
     }
 
     fn amounts(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_shortfall_evicts_only_if_still_open_and_coverable() {
-        let reports = [Report { in_use: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
+        let reports = [Report { in_use_bytes: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
         let made = |bytes, node_data_bytes| {
             amounts(&reports, 1_000, Some(Shortfall { bytes, node_data_bytes }))
         };

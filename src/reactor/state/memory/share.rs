@@ -6,7 +6,7 @@ use super::bank::MemoryBalancer;
 use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::messages::memory::{
-    Body, CoreShare, CoreStats, MemoryDemand, MemoryMessage, UsageBytes,
+    CoreShare, CoreStats, MemoryBody, MemoryDemand, MemoryMessage, UsageBytes,
 };
 
 /// The core that divides the node's memory.
@@ -72,7 +72,7 @@ impl MemoryShare {
         }
     }
 
-    pub(crate) fn send(&mut self, to: CoreId, body: Body) {
+    pub(crate) fn send(&mut self, to: CoreId, body: MemoryBody) {
         let message = CoreMessage::MemoryControl(Box::new(MemoryMessage(body)));
         self.outgoing_messages.push(CoreSend { to, message });
     }

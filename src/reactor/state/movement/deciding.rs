@@ -12,7 +12,7 @@ use super::gaining::{SlotImporter, send_verdicts};
 use super::giving::SlotExporter;
 use super::legs::SlotMove;
 use super::pull::RECHECK_DELAY;
-use super::state::{Verdict, runs_of};
+use super::state::{HandoverVerdict, runs_of};
 use super::view::View;
 
 /// The pauses between the attempts to begin an epoch.
@@ -86,7 +86,7 @@ impl MigrationState {
                 self.importer.restart_import(view, slot, transfer_id, &mut effects);
             }
             Message::TakenAsked { epoch, group, slots } => {
-                let awaited = view.slots_with_verdict(&slots, epoch, Verdict::Fetching);
+                let awaited = view.slots_with_verdict(&slots, epoch, HandoverVerdict::Fetching);
                 view.propose_source(group, epoch, &awaited, &mut effects);
                 self.importer.fetch_frozen(view, &awaited, now, &mut effects);
                 send_verdicts(view, (group, epoch), &slots, &mut effects);

@@ -25,7 +25,7 @@ use super::pace::SmallChunkCounter;
 use super::pull::{FetchStep, RECHECK_DELAY, SlotFetch};
 use super::room::Budget;
 use super::source::SourceGroup;
-use super::state::{NO_GROUP, Verdict, runs_of, slots_of};
+use super::state::{HandoverVerdict, NO_GROUP, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
 
@@ -58,9 +58,10 @@ impl View<'_> {
         self,
         slots: &[SlotRun],
         number: u64,
-        verdict: Verdict,
+        verdict: HandoverVerdict,
     ) -> Vec<SlotRun> {
-        let has_it = |slot: &Slot| self.slots.verdict(*slot, number, self.machine) == verdict;
+        let has_it =
+            |slot: &Slot| self.slots.handover_verdict(*slot, number, self.machine) == verdict;
         runs_of(slots_of(slots).filter(has_it).map(|slot| (slot, self.group)))
     }
 }
@@ -76,7 +77,7 @@ impl SlotImporter {
         for (&slot, pull) in &mut self.fetches {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
             let source = self.sources.entry(pull.from).or_default();
-            advance(pull, source, view, (slot, arrival), &mut room, now, effects);
+            advance_fetch(pull, source, view, (slot, arrival), &mut room, now, effects);
             if pull.is_overdue() {
                 self.small_chunks.reset();
             }
@@ -160,7 +161,7 @@ impl SlotImporter {
         let source = self.sources.entry(pull.from).or_default();
         source.record_message(now);
         if present.id == arrival && pull.try_reserve_more(bytes, &mut room) {
-            advance(pull, source, view, (slot, present), &mut room, now, effects);
+            advance_fetch(pull, source, view, (slot, present), &mut room, now, effects);
         }
     }
 
@@ -202,7 +203,15 @@ impl SlotImporter {
             pull.reset_backoff();
             let source = self.sources.entry(pull.from).or_default();
             source.record_message(now);
-            advance(pull, source, view, (slot, arrival), &mut Budget::default(), now, effects);
+            advance_fetch(
+                pull,
+                source,
+                view,
+                (slot, arrival),
+                &mut Budget::default(),
+                now,
+                effects,
+            );
         }
     }
 
@@ -270,8 +279,8 @@ pub(super) fn send_verdicts(
     slots: &[SlotRun],
     effects: &mut MoveEffects,
 ) {
-    let [taken, refused] =
-        [Verdict::Taken, Verdict::Refused].map(|it| view.slots_with_verdict(slots, epoch, it));
+    let [taken, refused] = [HandoverVerdict::Taken, HandoverVerdict::Refused]
+        .map(|it| view.slots_with_verdict(slots, epoch, it));
     if !taken.is_empty() {
         effects.send(giver, &Message::Taken { epoch, slots: taken });
     }
@@ -281,7 +290,7 @@ pub(super) fn send_verdicts(
 }
 
 /// Takes the next step in fetching one slot.
-fn advance(
+fn advance_fetch(
     pull: &mut SlotFetch,
     source: &mut SourceGroup,
     view: View<'_>,

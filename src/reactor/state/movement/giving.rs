@@ -186,7 +186,7 @@ impl SlotExporter {
                 (export.requested, export.reserved_bytes, export.used_at) =
                     (Some(next), reserved_bytes, now);
             }
-            None if next > 0 => return Self::send_unknown(view, slot, import_id, effects),
+            None if next > 0 => return Self::send_unknown_transfer(view, slot, import_id, effects),
             None => {
                 let export = Export {
                     destination: taker.group,
@@ -305,7 +305,7 @@ impl SlotExporter {
             Response::NothingToSend => {}
             Response::UnknownRound => {
                 self.exports.remove(&slot);
-                return Self::send_unknown(view, slot, transfer, effects);
+                return Self::send_unknown_transfer(view, slot, transfer, effects);
             }
         }
         export.requested = None;
@@ -346,7 +346,12 @@ impl SlotExporter {
         self.exports.get(&slot).is_some_and(is_active) || self.queue.contains(taker, slot, now)
     }
 
-    fn send_unknown(view: View<'_>, slot: Slot, transfer_id: Index, effects: &mut MoveEffects) {
+    fn send_unknown_transfer(
+        view: View<'_>,
+        slot: Slot,
+        transfer_id: Index,
+        effects: &mut MoveEffects,
+    ) {
         if let Some(SlotMove { group, epoch }) = handover_of(view, slot) {
             effects.send(group, &Message::ArrivalUnknown { epoch, slot, transfer_id });
         }
@@ -418,7 +423,7 @@ impl Export {
         let MoveResources { chunk_bytes, .. } = view.resources;
         let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
         if !image.is_frozen()
-            && let Some(first) = self.prerequisite(image.bytes(), number, chunk_bytes)
+            && let Some(first) = self.round_prerequisite(image.bytes(), number, chunk_bytes)
         {
             return first;
         }
@@ -441,7 +446,12 @@ impl Export {
 
     /// Returns the prerequisite for copy round `number` of a served slot of `size` bytes: more capacity at the
     /// destination, or the freeze. `None` if the round may start.
-    fn prerequisite(&mut self, size: u64, number: u32, piece_bytes: usize) -> Option<Response> {
+    fn round_prerequisite(
+        &mut self,
+        size: u64,
+        number: u32,
+        piece_bytes: usize,
+    ) -> Option<Response> {
         // Assume that this copy round will be as large as the previous one.
         let (arrived, length) =
             self.round.as_ref().map_or((0, size), |round| (round.image.bytes(), round.bytes));

@@ -22,7 +22,7 @@ const HEADER_BYTES: usize = 25;
 
 /// The replicated record that a group's slot moves are halted, so that no slot changes its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Halt {
+pub(crate) struct MigrationHalt {
     /// The last round of reconciliation that asked for the halt; 0 before the first.
     pub round: u64,
     /// The index of the entry that ordered the halt, which identifies it.
@@ -34,7 +34,7 @@ pub(crate) struct Halt {
     pub lost_groups: Vec<GroupId>,
 }
 
-impl Halt {
+impl MigrationHalt {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let count = u32::try_from(self.lost_groups.len()).expect("an order names few groups");
         out.extend_from_slice(&HALTED_STATE_FORMAT.to_le_bytes());

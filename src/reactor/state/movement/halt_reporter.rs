@@ -7,7 +7,7 @@ use sunstar_placement::{HeldRange, META, SlotInventory, State};
 use sunstar_wire::movement::{InventoryReport, Message, Order, SlotAssignment};
 
 use super::effects::MoveEffects;
-use super::halt::Halt;
+use super::halt::MigrationHalt;
 use super::view::View;
 
 /// The backoff between a halted group's inventory reports.
@@ -61,7 +61,7 @@ impl View<'_> {
     }
 
     fn inventory_message(self) -> Message<'static> {
-        let Halt { round, index, may_lack_data: is_recovered, lost_groups } =
+        let MigrationHalt { round, index, may_lack_data: is_recovered, lost_groups } =
             self.slots.halt().cloned().unwrap_or_default();
         let (ranges, txn_records) = if round == 0 {
             Default::default()

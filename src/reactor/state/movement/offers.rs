@@ -84,17 +84,17 @@ impl View<'_> {
     ///
     /// The command stays valid whatever is applied before it: within an epoch a group gets no slot that it does not await.
     pub(super) fn adopt_map_command(self, map: &ShardMap) -> Option<Order<'static>> {
-        let created = map.group(self.group)?.born;
+        let created_epoch = map.group(self.group)?.born;
         let mut here = self.machine.served_slots().clone();
         self.machine.moving_slots().for_each(|(slot, _)| here.insert(slot));
         let source = |slot| {
             let former = || map.owner_before(slot, self.group).unwrap_or(NO_GROUP);
             (slot, if here.contains(slot) { NO_GROUP } else { former() })
         };
-        let owned = runs_of(map.owned_slots(self.group).iter().map(source));
+        let owned_slots = runs_of(map.owned_slots(self.group).iter().map(source));
         let owners = here.iter().map(|slot| (slot, map.group_of(slot)));
-        let lost = runs_of(owners.filter(|&(_, owner)| owner != self.group));
-        Some(Order::Adopt { epoch: map.epoch, created, owned, lost })
+        let lost_slots = runs_of(owners.filter(|&(_, owner)| owner != self.group));
+        Some(Order::Adopt { epoch: map.epoch, created_epoch, owned_slots, lost_slots })
     }
 
     /// Proposes to record `holder` as the source group of those `slots`, awaited as of `epoch`, whose recorded source

@@ -12,7 +12,7 @@ use sunstar_wire::frame::Frame;
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Order, SlotAssignment, parse_order};
 
-use super::halt::Halt;
+use super::halt::MigrationHalt;
 use super::legs::Moves;
 use super::state::{GroupState, NO_GROUP, slots_of};
 use crate::planted::{PlantedBug, is_planted};
@@ -88,8 +88,8 @@ impl ApplyTarget<'_> {
             {
                 return Err(ControlError::Unknown);
             }
-            Order::Adopt { epoch, created, owned, lost } => {
-                self.adopt_epoch((epoch, created), &owned, &lost)?;
+            Order::Adopt { epoch, created_epoch, owned_slots, lost_slots: lost } => {
+                self.adopt_epoch((epoch, created_epoch), &owned_slots, &lost)?;
             }
             Order::Expect { slots } => {
                 self.slots.update_sources(&slots);
@@ -182,7 +182,12 @@ impl ApplyTarget<'_> {
                 if is_meta {
                     self.shard_master.recover(self.machine, lost_groups);
                 } else {
-                    self.slots.set_halt(Halt { round: 0, index, may_lack_data: true, lost_groups });
+                    self.slots.set_halt(MigrationHalt {
+                        round: 0,
+                        index,
+                        may_lack_data: true,
+                        lost_groups,
+                    });
                     self.store_slot_state();
                 }
             }
@@ -191,7 +196,7 @@ impl ApplyTarget<'_> {
                 if before.round == round {
                     return Err(ControlError::AlreadyApplied);
                 }
-                self.slots.set_halt(Halt { round, index, ..before });
+                self.slots.set_halt(MigrationHalt { round, index, ..before });
                 self.store_slot_state();
             }
             Order::Settle(award) => self.end_halt(&award)?,

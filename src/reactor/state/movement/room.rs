@@ -21,10 +21,10 @@ const INITIAL_RESERVATION_MIN: u64 = 256;
 /// The bytes of memory and log space that can still be reserved for incoming slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Budget {
-    memory: u64,
-    log: u64,
+    memory_bytes: u64,
+    log_bytes: u64,
     /// The most bytes of `log` that one slot may take.
-    log_per_slot: u64,
+    log_bytes_per_slot: u64,
     /// The initial reservation of every incoming slot.
     initial_bytes: u64,
 }
@@ -32,12 +32,17 @@ pub(crate) struct Budget {
 impl Budget {
     /// Creates the capacity from `memory`, the unused bytes that every member has reserved, and `segment`, the size of
     /// a log segment or 0 if no disk space may be reserved.
-    pub(crate) const fn new(memory: u64, segment: u64) -> Self {
-        let log = segment / IMPORT_LOG_SPACE_DIVISOR;
-        let first = log / CONCURRENT_SLOTS;
+    pub(crate) const fn new(memory_bytes: u64, segment: u64) -> Self {
+        let log_bytes = segment / IMPORT_LOG_SPACE_DIVISOR;
+        let first = log_bytes / CONCURRENT_SLOTS;
         let first = if first > INITIAL_RESERVATION_MAX { INITIAL_RESERVATION_MAX } else { first };
         let first = if first < INITIAL_RESERVATION_MIN { INITIAL_RESERVATION_MIN } else { first };
-        Self { memory, log, log_per_slot: log / PER_SLOT_LOG_DIVISOR, initial_bytes: first }
+        Self {
+            memory_bytes,
+            log_bytes,
+            log_bytes_per_slot: log_bytes / PER_SLOT_LOG_DIVISOR,
+            initial_bytes: first,
+        }
     }
 
     pub(super) const fn initial_bytes(&self) -> u64 {
@@ -46,24 +51,25 @@ impl Budget {
 
     /// Returns how many more imports can start while leaving enough log space for one large slot.
     pub(super) fn available_imports(&self) -> usize {
-        let slots = self.log.saturating_sub(self.log_per_slot) / self.initial_bytes.max(1);
+        let slots =
+            self.log_bytes.saturating_sub(self.log_bytes_per_slot) / self.initial_bytes.max(1);
         usize::try_from(slots).unwrap_or(usize::MAX)
     }
 
     /// Reserves `bytes` for a slot, if they are available. Returns whether it did.
     pub(super) fn reserve(&mut self, bytes: u64) -> bool {
-        let log = bytes.min(self.log_per_slot);
-        let fits = self.memory >= bytes && self.log >= log && self.log > 0;
+        let log = bytes.min(self.log_bytes_per_slot);
+        let fits = self.memory_bytes >= bytes && self.log_bytes >= log && self.log_bytes > 0;
         if fits {
-            self.memory -= bytes;
-            self.log -= log;
+            self.memory_bytes -= bytes;
+            self.log_bytes -= log;
         }
         fits
     }
 
     /// Deducts an existing reservation from the log space, which the core's groups share.
     pub(crate) fn deduct_log(&mut self, bytes: u64) {
-        self.log = self.log.saturating_sub(bytes.min(self.log_per_slot));
+        self.log_bytes = self.log_bytes.saturating_sub(bytes.min(self.log_bytes_per_slot));
     }
 }
 
@@ -80,7 +86,7 @@ mod tests {
         let mut room = Budget::new(1_000, 800);
         assert!(room.reserve(500), "it takes half of the log's at most");
         room.deduct_log(400);
-        assert_eq!(room, Budget { memory: 500, log: 0, ..Budget::new(1_000, 800) });
+        assert_eq!(room, Budget { memory_bytes: 500, log_bytes: 0, ..Budget::new(1_000, 800) });
         assert!(!Budget::new(1_000, 0).reserve(1), "the disk is full");
     }
 }

@@ -24,7 +24,7 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::SlotAssignment;
 
-use super::halt::Halt;
+use super::halt::MigrationHalt;
 use super::legs::{Moves, SlotMove, StateError, read_array};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -41,7 +41,7 @@ pub(crate) const NO_GROUP: GroupId = META;
 
 /// A destination group's answer about a slot that another group has frozen for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum HandoverVerdict {
     /// The destination serves the slot, or has served it.
     Taken,
     /// The destination will never serve the slot from this freeze.
@@ -72,7 +72,7 @@ pub(crate) struct GroupState {
     /// The destination and epoch of each slot's last handover, for slots not served here since the epoch began.
     past_freezes: Moves,
     /// Set while slot moves are halted, from a forced recovery or a reconciliation until the slots are reassigned.
-    halt: Option<Halt>,
+    halt: Option<MigrationHalt>,
     /// The groups declared lost by a forced recovery under a version without reconciliation, until it is logged again
     /// under a newer one. The older format cannot store this, so snapshots omit it.
     legacy_recovery: Option<Vec<GroupId>>,
@@ -97,7 +97,7 @@ impl GroupState {
             // Group 0 has no slots, and stores the shard master in this metadata instead.
             return Ok(Self::default());
         }
-        let (halt, annex) = Halt::decode(machine.host_metadata())?;
+        let (halt, annex) = MigrationHalt::decode(machine.host_metadata())?;
         let mut state = Self { halt, ..Self::decode(annex)? };
         state.refresh_all_slots(machine);
         Ok(state)
@@ -118,7 +118,7 @@ impl GroupState {
         self.halt.as_ref().is_some_and(|halt| halt.may_lack_data)
     }
 
-    pub(crate) const fn halt(&self) -> Option<&Halt> {
+    pub(crate) const fn halt(&self) -> Option<&MigrationHalt> {
         self.halt.as_ref()
     }
 
@@ -139,7 +139,7 @@ impl GroupState {
         self.change_count += 1;
     }
 
-    pub(super) fn set_halt(&mut self, halt: Halt) {
+    pub(super) fn set_halt(&mut self, halt: MigrationHalt) {
         self.halt = Some(halt);
         self.change_count += 1;
     }
@@ -228,18 +228,23 @@ impl GroupState {
     }
 
     /// This group's verdict on the freeze `number` of a slot that another group has frozen for it.
-    pub(super) fn verdict(&self, slot: Slot, number: u64, machine: &Machine) -> Verdict {
+    pub(super) fn handover_verdict(
+        &self,
+        slot: Slot,
+        number: u64,
+        machine: &Machine,
+    ) -> HandoverVerdict {
         if number > self.epoch {
-            return Verdict::EpochNotReached;
+            return HandoverVerdict::EpochNotReached;
         }
         let passed_on = self.handover_of(slot).is_some_and(|leg| leg.epoch >= number);
         let passed_on = passed_on && !is_planted(PlantedBug::PassedOnIsRefused);
         if number < self.sequential_epoch || machine.served_slots().contains(slot) || passed_on {
-            Verdict::Taken
+            HandoverVerdict::Taken
         } else if self.accepts_chunks(slot, number) {
-            Verdict::Fetching
+            HandoverVerdict::Fetching
         } else {
-            Verdict::Refused
+            HandoverVerdict::Refused
         }
     }
 

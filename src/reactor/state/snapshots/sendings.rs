@@ -48,7 +48,7 @@ const TRANSFER_TIMEOUT: Micros = Micros::from_secs(10);
 
 /// The state of a transfer after an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum TransferProgress {
     Continues,
     /// The follower has the whole snapshot.
     Finished,
@@ -135,13 +135,13 @@ impl Transfer {
     }
 
     /// Handles the follower's acknowledgement that it has exactly the bytes below `next_offset`.
-    fn handle_ack(&mut self, next_offset: u64, now: Time, window: &mut Window) -> Progress {
+    fn handle_ack(&mut self, next_offset: u64, now: Time, window: &mut Window) -> TransferProgress {
         if next_offset == 0 && self.acked_offset() > 0 {
             // The follower has restarted and lost its chunks, and the leader has already discarded them.
-            return Progress::Failed;
+            return TransferProgress::Failed;
         }
         if next_offset > self.produced_bytes || next_offset < self.acked_offset() {
-            return Progress::Continues;
+            return TransferProgress::Continues;
         }
         self.acked_at = now;
         if next_offset == self.acked_offset() {
@@ -155,7 +155,7 @@ impl Transfer {
             self.sent_count = self.sent_count.saturating_sub(1);
         }
         let finished = self.is_stream_done && self.chunks.is_empty();
-        if finished { Progress::Finished } else { Progress::Continues }
+        if finished { TransferProgress::Finished } else { TransferProgress::Continues }
     }
 
     /// Resends the chunks from `next_offset` on, once for each gap.
@@ -182,7 +182,7 @@ pub(crate) struct OutgoingSnapshots {
     /// The streams of ended transfers, until they are freed.
     ended_streams: Vec<SnapshotStream>,
     /// The transfers that were aborted for using too much memory, and have not succeeded since.
-    aborted: VecSet<(GroupId, NodeId)>,
+    aborted_transfers: VecSet<(GroupId, NodeId)>,
 }
 
 /// The most bytes of state that all transfers together may hold. A single transfer may exceed it.
@@ -215,14 +215,15 @@ impl OutgoingSnapshots {
     ) {
         for (key @ &(group, to), Transfer { stream, acked_at, .. }) in &mut self.in_flight {
             let (bytes, bytes_max) = (stream.measure(state(group), pages), stream.frozen_bytes());
-            let is_pinned = self.aborted.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
+            let is_pinned =
+                self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
             costs.push(Cost { group, used_for: ImageUse::Member(to), bytes, bytes_max, is_pinned });
         }
     }
 
     pub(crate) fn abort_for_memory(&mut self, key: (GroupId, NodeId)) {
         self.end_transfer(|its, _| *its == key);
-        self.aborted.insert(key);
+        self.aborted_transfers.insert(key);
     }
 
     pub(crate) fn contains(&self, group: GroupId, to: NodeId) -> bool {
@@ -316,23 +317,23 @@ impl OutgoingSnapshots {
         now: Time,
         (group, from): (GroupId, NodeId),
         ack: ChunkAck,
-    ) -> Progress {
+    ) -> TransferProgress {
         let Some(sending) = self.in_flight.get_mut(&(group, from)) else {
-            return Progress::Continues;
+            return TransferProgress::Continues;
         };
         if sending.id != ack.transfer {
-            return Progress::Continues;
+            return TransferProgress::Continues;
         }
         let window = self.windows.get_mut(&from).expect("a transfer has a window");
         let progress = if ack.failed {
-            Progress::Failed
+            TransferProgress::Failed
         } else {
             sending.handle_ack(ack.next_offset, now, window)
         };
-        if progress == Progress::Finished {
-            self.aborted.remove(&(group, from));
+        if progress == TransferProgress::Finished {
+            self.aborted_transfers.remove(&(group, from));
         }
-        if progress != Progress::Continues {
+        if progress != TransferProgress::Continues {
             self.end_transfer(|key, _| *key == (group, from));
         }
         progress

@@ -69,7 +69,7 @@ pub(crate) struct Persistence {
     removals: Vec<wal::SegmentId>,
     /// Whether the next event-loop turn must write a batch that records which segments were released.
     announces_releases: bool,
-    scratch: Vec<wal::Write>,
+    scratch: Vec<wal::SegmentWrite>,
     wanted_segments: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
     batches: u64,
@@ -286,7 +286,7 @@ impl Persistence {
     }
 
     fn emit_log_writes(&mut self, effects: &mut Effects) {
-        for wal::Write { id: write_id, segment, offset, bytes } in self.scratch.drain(..) {
+        for wal::SegmentWrite { id: write_id, segment, offset, bytes } in self.scratch.drain(..) {
             self.written_bytes += bytes.len() as u64;
             effects.log_writes.push(LogWrite { write_id, segment, offset, bytes });
         }

@@ -24,7 +24,7 @@ fn new_write(key: &str, index: u64) -> Pending {
         command: Id::SET.command(),
         access: AccessMode::Write.on_slot(Slot::of_key(key.as_bytes())),
         database: 0,
-        offset: 0,
+        batch_offset: 0,
         start: Time(0),
     }
 }

@@ -10,10 +10,10 @@ use sunstar_txn::EACH;
 use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
-use super::driver::Clients;
+use super::driver::CommitClients;
 use crate::connection::Pending;
 use crate::plan::{MergeInfo, ScriptSources, Step};
-use crate::protocol::{CallResult, Code, Refusal, Rope, UNANSWERED_WRITE};
+use crate::protocol::{CallResult, ErrorClass, Refusal, Rope, UNANSWERED_WRITE};
 
 /// The most bytes that the calls of one batch may have together.
 const CALL_BYTES_MAX: usize = 512 << 10;
@@ -75,7 +75,7 @@ pub(crate) struct PoolState {
     /// The weight limit for pooling unrelated transactions when this batch started.
     pub(super) weight_max: usize,
     /// The groups that all pooled transactions need, in ascending order. There is at least one.
-    pub(super) common: Vec<GroupId>,
+    pub(super) common_groups: Vec<GroupId>,
     /// The groups that any pooled transaction needs, in ascending order.
     pub(super) groups: Vec<GroupId>,
     /// Whether a transaction on unrelated keys has joined the first member.
@@ -118,25 +118,28 @@ impl Batch {
         let is_open = match self.join_policy {
             JoinPolicy::Open => true,
             JoinPolicy::CompatibleOnly => {
-                (member.work.primary.is_none() || self.primary_slot.is_some())
+                (member.work.primary_slot.is_none() || self.primary_slot.is_some())
                     && method == self.commit_method
             }
             JoinPolicy::Closed => false,
         };
         is_open
             && !(member.is_contested
-                && self.pool_state.as_ref().is_some_and(|it| it.common != it.groups))
+                && self.pool_state.as_ref().is_some_and(|it| it.common_groups != it.groups))
             && !(method.may_rehearse() && (self.has_watch_or_once || member.work.is_guarded))
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALL_BYTES_MAX
             && self.weight + member.weight() <= BATCH_WEIGHT_MAX
-            && self.primary_slot.zip(member.work.primary).is_none_or(|(own, other)| own == other)
+            && self
+                .primary_slot
+                .zip(member.work.primary_slot)
+                .is_none_or(|(own, other)| own == other)
     }
 
     pub(super) fn add(&mut self, member: BatchMember) {
         self.bytes += member.call.len();
         self.weight += member.weight();
-        self.primary_slot = self.primary_slot.or(member.work.primary);
+        self.primary_slot = self.primary_slot.or(member.work.primary_slot);
         self.commit_method = self.commit_method.max(member.work.method);
         self.has_watch_or_once |= member.work.is_guarded;
         self.members.push(member);
@@ -151,11 +154,13 @@ impl Batch {
         self.members.len() > 1
     }
 
-    pub(crate) fn commit_clients(&self) -> Clients {
+    pub(crate) fn commit_clients(&self) -> CommitClients {
         match &self.pool_state {
-            Some(party) if party.has_unrelated_txns => Clients::Unrelated(party.common.clone()),
-            _ if self.is_shared() => Clients::Batch,
-            _ => Clients::OneClient,
+            Some(party) if party.has_unrelated_txns => {
+                CommitClients::Unrelated(party.common_groups.clone())
+            }
+            _ if self.is_shared() => CommitClients::Batch,
+            _ => CommitClients::OneClient,
         }
     }
 
@@ -204,7 +209,7 @@ impl Batch {
                 Some(replies) => return replies.iter().map(|it| Ok(bytes.slice_ref(it))).collect(),
                 None => UNANSWERED_WRITE,
             },
-            Err(error) if error.code() == Code::Uncertain => UNANSWERED_WRITE,
+            Err(error) if error.code() == ErrorClass::Uncertain => UNANSWERED_WRITE,
             Err(_) => Refusal::BatchFailed.into(),
         };
         vec![Err(error); count]

@@ -21,7 +21,7 @@ pub(crate) struct Coordination {
     /// A zero-byte charge on the memory budget, from which the charges for trial runs at the gateway are created.
     pub(crate) empty_memory_charge: MemoryCharge,
     /// The last non-zero fencing number that each slot has reported.
-    pub(crate) fences: RefCell<BTreeMap<Slot, u64>>,
+    pub(crate) fencing_numbers: RefCell<BTreeMap<Slot, u64>>,
     /// The microseconds from this core's monotonic time to the groups' wall time, once a group has reported that.
     clock_offset: Cell<Option<u64>>,
     /// The start time of this core's youngest transaction, in microseconds.
@@ -38,14 +38,20 @@ pub(crate) struct Coordination {
 impl Coordination {
     pub(crate) fn new(settings: &Settings, view: &View, empty_memory_charge: MemoryCharge) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
-        let (conflicts_by_slot, fences, clock_offset, last_start_time, totals, supports_multi_slot) =
-            Default::default();
+        let (
+            conflicts_by_slot,
+            fencing_numbers,
+            clock_offset,
+            last_start_time,
+            totals,
+            supports_multi_slot,
+        ) = Default::default();
         Self {
-            timeout: settings.timeout,
+            timeout: settings.command_timeout,
             random,
             conflicts_by_slot,
             empty_memory_charge,
-            fences,
+            fencing_numbers,
             clock_offset,
             last_start_time,
             totals,

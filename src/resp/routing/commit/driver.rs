@@ -14,7 +14,7 @@ use super::legacy::SizeProbes;
 use crate::plan::{Step, Steps};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{
-    BAD_REPLY, CallResult, Code, Failure, MemoryCharge, Refusal, Rope, SharedBytes,
+    BAD_REPLY, CallResult, ErrorClass, Failure, MemoryCharge, Refusal, Rope, SharedBytes,
     UNANSWERED_WRITE,
 };
 
@@ -30,11 +30,11 @@ pub(crate) struct Commit {
     /// The total size of the responses that prepared slots have returned so far.
     reply_bytes: usize,
     /// The groups in which the primary slot should be; empty if any will do.
-    preferred: Vec<GroupId>,
+    preferred_groups: Vec<GroupId>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Clients {
+pub(crate) enum CommitClients {
     OneClient,
     /// The work of one blocked client, which has waited since this time.
     WokenClient(WallTime),
@@ -46,7 +46,7 @@ pub(crate) enum Clients {
 /// The gateway services that the transaction coordinator uses while it handles one event.
 struct GatewayHost<'a, 'b> {
     shared: &'a Coordination,
-    preferred: &'a [GroupId],
+    preferred_groups: &'a [GroupId],
     steps: &'a mut Steps<'b>,
     trial_run: &'a mut Option<(Rehearsal, MemoryCharge)>,
 }
@@ -58,22 +58,34 @@ impl Commit {
         coordination: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
-        (method, whose): (Method, Clients),
+        (method, whose): (Method, CommitClients),
         steps: &mut Steps<'_>,
     ) -> Self {
         let (since, is_woken) = match whose {
-            Clients::WokenClient(since) => (since, true),
+            CommitClients::WokenClient(since) => (since, true),
             _ => (coordination.next_start_time(steps.now, steps.wall_time), false),
         };
-        let is_shared = matches!(whose, Clients::Batch | Clients::Unrelated(_));
+        let is_shared = matches!(whose, CommitClients::Batch | CommitClients::Unrelated(_));
         let how = Start { since, method, is_woken, is_shared };
-        let preferred = if let Clients::Unrelated(common) = whose { common } else { Vec::new() };
+        let preferred_groups =
+            if let CommitClients::Unrelated(common) = whose { common } else { Vec::new() };
         let mut trial_run = None;
         let shared = &coordination;
-        let mut host =
-            GatewayHost { shared, preferred: &preferred, steps, trial_run: &mut trial_run };
+        let mut host = GatewayHost {
+            shared,
+            preferred_groups: &preferred_groups,
+            steps,
+            trial_run: &mut trial_run,
+        };
         let coordinator = Coordinator::begin(call, slots, how, &mut host);
-        Self { coordination, coordinator, trial_run, size_probes: None, reply_bytes: 0, preferred }
+        Self {
+            coordination,
+            coordinator,
+            trial_run,
+            size_probes: None,
+            reply_bytes: 0,
+            preferred_groups,
+        }
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
@@ -82,11 +94,15 @@ impl Commit {
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut host =
-            GatewayHost { shared: &coordination, preferred: &[], steps, trial_run: &mut None };
+        let mut host = GatewayHost {
+            shared: &coordination,
+            preferred_groups: &[],
+            steps,
+            trial_run: &mut None,
+        };
         let coordinator = Coordinator::take_over(left, &mut host);
-        let (trial_run, size_probes, preferred) = Default::default();
-        Self { coordination, coordinator, trial_run, size_probes, reply_bytes: 0, preferred }
+        let (trial_run, size_probes, preferred_groups) = Default::default();
+        Self { coordination, coordinator, trial_run, size_probes, reply_bytes: 0, preferred_groups }
     }
 
     /// Handles the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
@@ -110,8 +126,8 @@ impl Commit {
         {
             self.size_probes = Some(SizeProbes::default());
         }
-        let Self { coordination: shared, preferred, trial_run, .. } = self;
-        let mut host = GatewayHost { shared, preferred, steps, trial_run };
+        let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
+        let mut host = GatewayHost { shared, preferred_groups, steps, trial_run };
         let result = self.coordinator.take(slot, outcome.map_err(failure_to_cause), &mut host);
         self.trial_run.take_if(|_| !self.coordinator.needs_rehearsal());
         let result = result?;
@@ -129,8 +145,8 @@ impl Commit {
 
     /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn handle_outages(&mut self, steps: &mut Steps<'_>) {
-        let Self { coordination: shared, preferred, trial_run, .. } = self;
-        let mut host = GatewayHost { shared, preferred, steps, trial_run };
+        let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
+        let mut host = GatewayHost { shared, preferred_groups, steps, trial_run };
         self.coordinator.review_outages(&mut host);
     }
 
@@ -146,8 +162,8 @@ impl Commit {
 
     /// Ends the transaction without an effect, unless its commit was sent. Returns whether it has.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
-        let Self { coordination: shared, preferred, trial_run, .. } = self;
-        let mut host = GatewayHost { shared, preferred, steps, trial_run };
+        let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
+        let mut host = GatewayHost { shared, preferred_groups, steps, trial_run };
         self.coordinator.maybe_abandon(&mut host)
     }
 
@@ -179,7 +195,7 @@ impl Commit {
 fn failure_to_cause(failure: Failure) -> Cause<Failure> {
     if failure == UNANSWERED_WRITE {
         Cause::Uncertain(failure)
-    } else if failure.is_unknown_call() || failure.code() == Code::Malformed {
+    } else if failure.is_unknown_call() || failure.code() == ErrorClass::Malformed {
         Cause::TooOld
     } else {
         Cause::Refused(failure)
@@ -212,7 +228,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn choose_home(&self, slots: &[Slot]) -> Slot {
-        let is_fit = |slot: &Slot| self.preferred.contains(&self.steps.view.group_of(*slot));
+        let is_fit = |slot: &Slot| self.preferred_groups.contains(&self.steps.view.group_of(*slot));
         let fit: Vec<_> = slots.iter().copied().filter(is_fit).collect();
         let is_free = fit.is_empty() || is_planted(PlantedBug::PrimaryOfStranger);
         self.shared.most_contested_slot(if is_free { slots } else { &fit })
@@ -293,7 +309,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
 
     fn meets_locks_by_chance(&self) -> bool {
         // Only a batch of unrelated transactions restricts the groups of its primary slot.
-        !self.preferred.is_empty()
+        !self.preferred_groups.is_empty()
     }
 
     fn has_outages(&self) -> bool {
@@ -309,7 +325,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn fence_of(&self, slot: Slot) -> u64 {
-        self.shared.fences.borrow().get(&slot).copied().unwrap_or(0)
+        self.shared.fencing_numbers.borrow().get(&slot).copied().unwrap_or(0)
     }
 
     fn note(&mut self, event: Event) {
@@ -318,8 +334,10 @@ impl Host<Rope> for GatewayHost<'_, '_> {
             Event::Aborted => self.shared.update_totals(|it| it.conflicts += 1),
             Event::Dated(millis, sent) => self.shared.sync_clock(millis, sent, self.steps.now),
             Event::Met(slot) => self.shared.record_conflict(slot),
-            Event::Fenced(slot, 0) => _ = self.shared.fences.borrow_mut().remove(&slot),
-            Event::Fenced(slot, fence) => _ = self.shared.fences.borrow_mut().insert(slot, fence),
+            Event::Fenced(slot, 0) => _ = self.shared.fencing_numbers.borrow_mut().remove(&slot),
+            Event::Fenced(slot, fence) => {
+                _ = self.shared.fencing_numbers.borrow_mut().insert(slot, fence);
+            }
             Event::Resolved => self.shared.update_totals(|it| it.resolved_abandoned += 1),
         }
     }

@@ -66,8 +66,8 @@ pub(crate) struct BatchEvents {
 
 impl CommitMerger {
     pub(crate) fn add(&mut self, cx: &Context, job_id: u64, request: Request, pending: Pending) {
-        let Request { step, call, merge, .. } = request;
-        let work = merge.expect("the caller has looked");
+        let Request { step, call, merge_info, .. } = request;
+        let work = merge_info.expect("the caller has looked");
         let mut keys = Vec::with_capacity(work.slots.len());
         // Treat a script that runs at the gateway as using its whole slots, because scripts on one slot usually share
         // undeclared keys and would conflict. A script that runs in its group just waits for the locks.
@@ -79,7 +79,7 @@ impl CommitMerger {
             .chain(work.is_pipelined.then_some(Resource::Pipeline(pending.connection)))
             .collect();
         let is_sociable = work.method == Method::Drafted
-            && work.primary.is_none()
+            && work.primary_slot.is_none()
             && !work.slots.iter().any(|&slot| cx.seems_down(slot));
         let groups = (is_sociable && cx.rules.prepares_groups()).then(|| {
             let mut groups: Vec<_> = work.slots.iter().map(|&it| cx.view.group_of(it)).collect();
@@ -158,7 +158,7 @@ impl CommitMerger {
             let is_doomed = |it: &mut BatchMember| {
                 let is_behind = aside == Some(it.pending.connection)
                     || it.resources.iter().any(|need| stuck.contains(need));
-                cx.now.since(it.queued_at).0 >= cx.settings.timeout.0 / 2 && is_behind
+                cx.now.since(it.queued_at).0 >= cx.settings.command_timeout.0 / 2 && is_behind
             };
             doomed.extend(
                 self.unbatched_work

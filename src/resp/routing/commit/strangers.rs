@@ -78,7 +78,7 @@ impl CommitPool {
             let is_alike = batch
                 .pool_state
                 .as_ref()
-                .is_some_and(|it| it.common == groups && it.groups == groups);
+                .is_some_and(|it| it.common_groups == groups && it.groups == groups);
             if !is_alike && (member.is_contested || batch.is_contested()) {
                 continue;
             }
@@ -87,14 +87,16 @@ impl CommitPool {
                 && batch.accepts_member(member);
             let party = batch.pool_state.as_mut().expect("strangers have begun the batch");
             if fits {
-                for lost in party.common.extract_if(.., |it| groups.binary_search(it).is_err()) {
+                for lost in
+                    party.common_groups.extract_if(.., |it| groups.binary_search(it).is_err())
+                {
                     self.unstarted.remove(&lost);
                 }
                 party.has_unrelated_txns = true;
                 self.add_groups(party, groups);
                 return Some(shared.clone());
             }
-            for closed in &party.common {
+            for closed in &party.common_groups {
                 self.unstarted.remove(closed);
             }
             party.counts_toward_limit = false;
@@ -113,7 +115,7 @@ impl CommitPool {
         }
         let mut party = PoolState {
             started_at: now,
-            common: groups.to_vec(),
+            common_groups: groups.to_vec(),
             weight_max: self.batch_weight_max,
             counts_toward_limit: true,
             ..PoolState::default()

@@ -37,13 +37,13 @@ pub(super) struct PipelineLock {
     pub(super) ticket: Option<u64>,
     phase: Phase,
     start: Time,
-    pending: usize,
+    pending_replies: usize,
     /// When the current phase times out, and the lock proceeds with the responses received so far.
     deadline: Time,
     /// The pipelines that share the lock, each with the index in `groups` for each of its commands.
     pub(super) members: Vec<(ConnectionId, Vec<usize>)>,
     keys: usize,
-    bytes: usize,
+    call_bytes: usize,
     groups: Vec<GroupLock>,
 }
 
@@ -75,9 +75,21 @@ struct GroupLock {
 
 impl PipelineLock {
     pub(super) fn new(nonce: u64, ticket: Option<u64>) -> Self {
-        let (start, pending, deadline, members, keys, bytes, groups) = Default::default();
+        let (start, pending_replies, deadline, members, keys, call_bytes, groups) =
+            Default::default();
         let phase = if ticket.is_some() { Phase::Queued } else { Phase::Acquiring };
-        Self { nonce, ticket, phase, start, pending, deadline, members, keys, bytes, groups }
+        Self {
+            nonce,
+            ticket,
+            phase,
+            start,
+            pending_replies,
+            deadline,
+            members,
+            keys,
+            call_bytes,
+            groups,
+        }
     }
 
     /// Adds the next `count` commands of a pipeline if they fit the lock's limits, and returns whether they do.
@@ -90,7 +102,8 @@ impl PipelineLock {
     ) -> bool {
         let commands = queue.iter().take(count);
         let keys = self.keys + commands.clone().map(|it| queue.keys_of(it).len()).sum::<usize>();
-        if !self.members.is_empty() && (keys > KeyLock::LIST_MAX || self.bytes >= LOCKED_BYTES_MAX)
+        if !self.members.is_empty()
+            && (keys > KeyLock::LIST_MAX || self.call_bytes >= LOCKED_BYTES_MAX)
         {
             return false;
         }
@@ -104,7 +117,7 @@ impl PipelineLock {
             if may_wake_waiter(command.pending.command) {
                 self.groups[at].wakeup_keys.extend_from_slice(queue.keys_of(command));
             }
-            self.bytes += queue.call_of(command).len();
+            self.call_bytes += queue.call_of(command).len();
             at
         });
         let parts = parts.collect();
@@ -115,7 +128,7 @@ impl PipelineLock {
 
     /// Sends the calls of the current phase, one to each group.
     pub(super) fn send_requests(&mut self, cx: &mut Context) {
-        (self.start, self.deadline, self.pending) =
+        (self.start, self.deadline, self.pending_replies) =
             (cx.now, cx.now + GRANT_TIMEOUT, self.groups.len());
         let ticket = self.ticket.unwrap_or(u64::MAX - 1).to_le_bytes();
         for (part, at) in self.groups.iter_mut().zip(0..) {
@@ -151,7 +164,7 @@ impl PipelineLock {
 
     /// Handles the outcome of a call from `send_requests`. It is ignored if its phase has ended meanwhile.
     pub(super) fn handle_outcome(&mut self, call: SequencerCall, outcome: &Outcome<'_>, now: Time) {
-        self.pending -= usize::from(matches!(
+        self.pending_replies -= usize::from(matches!(
             (self.phase, call),
             (Phase::Queued, SequencerCall::JoinLockQueue(_))
                 | (Phase::Acquiring, SequencerCall::Lock(..))
@@ -170,7 +183,7 @@ impl PipelineLock {
 
     /// Starts the next phase once all groups have responded or timed out. Returns whether to send the commands now.
     pub(super) fn advance(&mut self, cx: &mut Context) -> bool {
-        if self.phase == Phase::Running || self.pending > 0 && cx.now < self.deadline {
+        if self.phase == Phase::Running || self.pending_replies > 0 && cx.now < self.deadline {
             return false;
         }
         if self.phase == Phase::Queued {

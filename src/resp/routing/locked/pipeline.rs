@@ -7,7 +7,7 @@ use sunstar_client::core::Tail;
 use sunstar_client::{self as client, Applied};
 use sunstar_txn::{Answer, Step as Kind};
 
-use crate::connection::{Pending, Queue, Queued, SequencerCall, Shape, WINDOW_MIN};
+use crate::connection::{Pending, Queue, QueuedCommand, SequencerCall, Shape, WINDOW_MIN};
 use crate::context::Context;
 use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
@@ -101,7 +101,7 @@ impl Pipeline {
 
     pub(super) fn send_plain(&mut self, cx: &mut Context, queue: &mut Queue, count: usize) {
         cx.calls.client.share_stream(true);
-        self.send_first(cx, queue, &[], count, Queued::is_read);
+        self.send_first(cx, queue, &[], count, QueuedCommand::is_read);
         cx.calls.client.share_stream(false);
     }
 
@@ -155,7 +155,7 @@ impl Pipeline {
         queue: &mut Queue,
         head: &[u8],
         count: usize,
-        stays_out: impl Fn(&Queued) -> bool,
+        stays_out: impl Fn(&QueuedCommand) -> bool,
     ) {
         queue.begin_round(cx.now);
         self.in_flight = count;
@@ -236,12 +236,12 @@ impl Pipeline {
 fn send(
     cx: &mut Context,
     what: SequencerCall,
-    command: &Queued,
+    command: &QueuedCommand,
     head: &[u8],
     call: &[u8],
     reads: bool,
 ) {
-    let &Queued { pending, slot, .. } = command;
+    let &QueuedCommand { pending, slot, .. } = command;
     let ticket = if let Some((_, rest)) = sources::split(call) {
         // Script sources stay at the front of the call, where the client core omits those that the group has.
         let whole = [&call[..call.len() - rest.len()], head, rest].concat();
@@ -259,7 +259,7 @@ fn send(
 
 /// Returns the commands that precede the first one whose group seems down. If there are none, returns the leading
 /// commands on that command's slot. This avoids holding locks in healthy groups during the outage.
-fn commands_before_outage<'a>(cx: &Context, commands: &'a [Queued]) -> &'a [Queued] {
+fn commands_before_outage<'a>(cx: &Context, commands: &'a [QueuedCommand]) -> &'a [QueuedCommand] {
     if cx.outages.is_empty() {
         return commands;
     }

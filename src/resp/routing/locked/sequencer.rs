@@ -69,7 +69,7 @@ impl Sequencer {
     }
 
     /// Handles the outcome of a call that the sequencer has sent. Returns the command to answer with it, if any.
-    pub(crate) fn handle(
+    pub(crate) fn handle_outcome(
         &mut self,
         connections: &mut Connections,
         call: SequencerCall,

@@ -6,7 +6,7 @@ use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::elements_of;
 
-use crate::connection::{Connection, TIMED_OUT};
+use crate::connection::{Connection, TIMEOUT_REPLY};
 use crate::plan::{Traits, Work, block_timeout};
 use crate::protocol::{Args, ONCE_INNER_INDEX, keys};
 
@@ -145,7 +145,7 @@ impl<'a> BlockingCommand<'a> {
         let mut replies = elements_of(reply)?;
         let own = replies
             .pop_if(|_| self.has_stream_ids())
-            .filter(|it| *it != TIMED_OUT && it[0] != b'-');
+            .filter(|it| *it != TIMEOUT_REPLY && it[0] != b'-');
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 

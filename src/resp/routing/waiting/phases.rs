@@ -7,7 +7,7 @@ use super::tries::current_wait;
 use super::watchers::{self, Wakeup};
 use crate::blocking::new_wait_id;
 use crate::connection::{
-    Cancel, Connection, MultiWait, OUTAGE_WAIT_MAX, SHORT_COMMAND_MAX, TIMED_OUT, WaitPhase,
+    Cancel, Connection, MultiWait, OUTAGE_WAIT_MAX, SHORT_COMMAND_MAX, TIMEOUT_REPLY, WaitPhase,
 };
 use crate::context::Context;
 use crate::protocol::{BAD_REPLY, NO_MAJORITY, UNANSWERED_WRITE, Verdict, write_encoded};
@@ -136,7 +136,7 @@ impl Router {
         let wait = current_wait(state);
         let left = time_left(cx, wait, command, Micros(0));
         wait.deadline = Time(cx.now.0.saturating_add(left.unwrap_or_default().0));
-        watchers::create(cx, wait, command);
+        watchers::create_watchers(cx, wait, command);
         if wait.last_stream_ids.is_none()
             && let Some(work) = command.last_entries_read()
         {
@@ -199,7 +199,7 @@ fn back_off(cx: &mut Context, state: &mut Connection) -> Verdict {
 fn reply_cancelled(state: &mut Connection, ending: Cancel) -> Verdict {
     match ending.error() {
         Some(error) => state.fail(error),
-        None => state.reply(|writer| write_encoded(TIMED_OUT, writer)),
+        None => state.reply(|writer| write_encoded(TIMEOUT_REPLY, writer)),
     }
 }
 

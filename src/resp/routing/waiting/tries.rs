@@ -6,10 +6,10 @@ use sunstar_txn::guests::SERVE_COMMAND;
 
 use super::command::BlockingCommand;
 use crate::blocking::{new_wait, submit_blocking};
-use crate::connection::{Connection, MultiWait, PopReply, TIMED_OUT, WaitPhase};
+use crate::connection::{Connection, MultiWait, PopReply, TIMEOUT_REPLY, WaitPhase};
 use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, Step, Steps, Traits, Work};
-use crate::protocol::{CallResult, Code, Failure, Verdict};
+use crate::protocol::{CallResult, ErrorClass, Failure, Verdict};
 use crate::routing::state::{MultiStep, Router};
 
 /// A read of each key of a blocking command, to see whether any has an element.
@@ -154,7 +154,7 @@ impl Router {
         let waiting_since =
             wait.id_and_rank.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
         let work = Work { traits: work.traits | Traits::TRY, waiting_since, ..work };
-        keep_waiting(self.execute(cx, state, state.command().container(), work))
+        keep_waiting(self.execute_work(cx, state, state.command().container(), work))
     }
 }
 
@@ -179,9 +179,9 @@ pub(super) const fn keep_waiting(verdict: Verdict) -> Verdict {
 impl MultiStep for KeyCheck {
     fn take(&mut self, step: Step, outcome: CallResult, _: &mut Steps<'_>) -> Result<(), Failure> {
         match outcome {
-            Ok(reply) if [b":0\r\n", TIMED_OUT].contains(&&reply[..]) => {}
+            Ok(reply) if [b":0\r\n", TIMEOUT_REPLY].contains(&&reply[..]) => {}
             Err(error) if error.is_outage() => self.error = Some(error),
-            Err(error) if self.has_waited && error.code() == Code::WrongType => {}
+            Err(error) if self.has_waited && error.code() == ErrorClass::WrongType => {}
             _ => self.first_ready = Some(self.first_ready.map_or(step.tag, |it| it.min(step.tag))),
         }
         Ok(())

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_client as client;
-use sunstar_txn::guests::{FIRST_WAITER, INVITED, JOINABLE_ID_SUFFIX};
+use sunstar_txn::guests::{FIRST_WAITER, INVITED_PREFIX, JOINABLE_ID_SUFFIX};
 use sunstar_txn::locks::{KEY_READY, LockOp, WAITING_PREFIX};
 
 use super::command::BlockingCommand;
 use crate::connection::{Cancel, MultiWait, Pending, Shape, WaitPhase, Watcher};
 use crate::context::Context;
 use crate::plan::AccessMode;
-use crate::protocol::{Code, Failure};
+use crate::protocol::{ErrorClass, Failure};
 
 /// The event that a blocked client's watchers have reported.
 pub(super) enum Wakeup {
@@ -29,7 +29,11 @@ pub(super) enum Wakeup {
 
 /// Creates watchers for the keys from which the command could be served. Reserving a key for a command that needs an
 /// unavailable group would only block other clients.
-pub(super) fn create(cx: &mut Context, wait: &mut MultiWait, command: &BlockingCommand<'_>) {
+pub(super) fn create_watchers(
+    cx: &mut Context,
+    wait: &mut MultiWait,
+    command: &BlockingCommand<'_>,
+) {
     let has_failures = has_failures(cx);
     let is_down = |key: &[u8]| has_failures && cx.view.seems_down(Slot::of_key(key));
     let usable = match command.keys.iter().position(|key| is_down(key)) {
@@ -52,7 +56,7 @@ pub(super) fn create(cx: &mut Context, wait: &mut MultiWait, command: &BlockingC
 
     add_grouped_watchers(wait, command, 0..usable, |slot| cx.view.group_of(slot).0);
     if let Some([key, ..]) = command.once_args.filter(|_| usable > 0) {
-        add(wait, command, Slot::of_key(key), Vec::new());
+        add_watcher(wait, command, Slot::of_key(key), Vec::new());
     }
 }
 
@@ -70,7 +74,7 @@ pub(super) fn take_wakeup(
                     .map(|it| (it, false))
                     .or(after(FIRST_WAITER).map(|it| (it, true)));
                 ready = ready.into_iter().chain(own).min();
-                invited = invited.into_iter().chain(after(INVITED)).min();
+                invited = invited.into_iter().chain(after(INVITED_PREFIX)).min();
             }
             // The watcher's slots are moving apart, so each slot gets a watcher of its own.
             Some(Err(Failure::SlotElsewhere)) => {
@@ -81,7 +85,7 @@ pub(super) fn take_wakeup(
                 continue;
             }
             Some(Err(error))
-                if matches!(error.code(), Code::Invalid | Code::Malformed)
+                if matches!(error.code(), ErrorClass::Invalid | ErrorClass::Malformed)
                     && !error.is_unknown_call() =>
             {
                 wakeup = Wakeup::Failed(error);
@@ -138,7 +142,8 @@ pub(crate) fn handle_watcher_outcome(
             WaitPhase::Watching => answer.starts_with(WAITING_PREFIX),
             WaitPhase::InKeyQueue(own) => {
                 answer.starts_with(WAITING_PREFIX)
-                    || reported_position(answer, INVITED, watcher).is_some_and(|it| it >= own)
+                    || reported_position(answer, INVITED_PREFIX, watcher)
+                        .is_some_and(|it| it >= own)
             }
             _ => false,
         };
@@ -198,11 +203,16 @@ fn add_grouped_watchers(
         parts.entry(part(slot)).or_insert((slot, Vec::new())).1.push(position);
     }
     for (slot, positions) in parts.into_values() {
-        add(wait, command, slot, positions);
+        add_watcher(wait, command, slot, positions);
     }
 }
 
-fn add(wait: &mut MultiWait, command: &BlockingCommand<'_>, slot: Slot, key_positions: Vec<usize>) {
+fn add_watcher(
+    wait: &mut MultiWait,
+    command: &BlockingCommand<'_>,
+    slot: Slot,
+    key_positions: Vec<usize>,
+) {
     wait.watchers_created += 1;
     let name = wait.id_and_rank.as_ref().map_or("", |(name, _)| name);
     let suffix = if wait.may_share_pops { JOINABLE_ID_SUFFIX } else { "" };

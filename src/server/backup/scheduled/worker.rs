@@ -17,7 +17,7 @@ use super::messages::{
 };
 use crate::outage::RetryPolicy;
 use crate::progress::{format_time, wall_time};
-use crate::reading::{self, Validity};
+use crate::reading::{self, BackupValidity};
 use crate::store::Store;
 use crate::uploads::{Sink, UploadOrder, Uploads};
 
@@ -111,9 +111,11 @@ fn execute_operation(
         }
         Operation::Verify(meant) => match reading::verify_backup(&Store::open(location, retries)?)?
         {
-            Validity::Valid { cluster, .. } if meant.accepts(cluster) => Value::Null,
-            Validity::Valid { .. } => format!("{location} is another cluster's backup").into(),
-            Validity::Invalid(why) => format!("{location} cannot be read back: {why}").into(),
+            BackupValidity::Valid { cluster, .. } if meant.accepts(cluster) => Value::Null,
+            BackupValidity::Valid { .. } => {
+                format!("{location} is another cluster's backup").into()
+            }
+            BackupValidity::Invalid(why) => format!("{location} cannot be read back: {why}").into(),
         },
         Operation::Size => Store::list_location(location, retries)?.bytes.into(),
         Operation::Delete => Store::delete(location, retries).map(|()| Value::Null)?,

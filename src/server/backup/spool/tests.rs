@@ -91,7 +91,7 @@ fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
     for database in content.databases() {
         expected.select_database(database);
         for (key, value, expiry) in content.strings(database) {
-            expected.string(key, &value, date(expiry)).unwrap();
+            expected.write_string(key, &value, date(expiry)).unwrap();
         }
         for (key, mut value, expiry) in content.collections(database) {
             value.shift_deadlines(CLOCK_OFFSET_MS);

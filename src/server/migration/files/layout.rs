@@ -92,7 +92,7 @@ impl SourceFiles {
         for (part, range) in self.files.iter().zip(&ranges) {
             replay.begin_file();
             read_commands(part, range, "replaying", progress, |words| {
-                replay.run(words, skipped).map_err(|failure| part.error(failure.text))
+                replay.run_command(words, skipped).map_err(|failure| part.error(failure.text))
             })?;
         }
         Ok(Some(replay))

@@ -34,7 +34,7 @@ use super::libraries::{Libraries, LibrarySync};
 use super::options::{Databases, Options};
 use super::report::{Progress, Report, unix_time_ms};
 use super::selection::{Action, ImportFilter};
-use super::skipped::Origin;
+use super::skipped::SkipOrigin;
 use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, Target};
 pub use commands::log_commands;
 use layout::SourceFiles;
@@ -62,7 +62,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
                     target.check_permission(write)?;
                 }
                 Action::Library(code) => libraries.add(code),
-                Action::Skip(skip) => report.skipped.add(skip, Origin::Snapshot(number))?,
+                Action::Skip(skip) => report.skipped.add(skip, SkipOrigin::Snapshot(number))?,
             }
             Ok(())
         })?;

@@ -21,7 +21,7 @@ use super::machine::{Rejection, ReplayMachine};
 use crate::libraries::Libraries;
 use crate::options::Databases;
 use crate::selection::{Action, ImportFilter};
-use crate::skipped::{Origin, Reason, Skip, SkipLog};
+use crate::skipped::{Reason, Skip, SkipLog, SkipOrigin};
 use crate::target::{KeyContent, KeyWrite, Limits};
 
 pub(super) struct Replay {
@@ -89,7 +89,11 @@ impl Replay {
     }
 
     /// Pass 3: executes a logged command.
-    pub(super) fn run(&mut self, words: Argv, skipped: &mut SkipLog) -> Result<(), Failure> {
+    pub(super) fn run_command(
+        &mut self,
+        words: Argv,
+        skipped: &mut SkipLog,
+    ) -> Result<(), Failure> {
         match (&words[0][..], &words[1..]) {
             (b"SELECT", [number]) if let Some(number @ 0..) = decimal::read(number) => {
                 self.selected_database = number.cast_unsigned();
@@ -116,7 +120,7 @@ impl Replay {
             (b"FUNCTION", _) => {
                 self.libraries
                     .apply_command(&words)
-                    .or_else(|skip| skipped.add(skip, Origin::LaterWrite))?;
+                    .or_else(|skip| skipped.add(skip, SkipOrigin::LaterWrite))?;
             }
             _ => {
                 for words in dialect::translate(words, self.now_ms) {
@@ -200,7 +204,7 @@ impl Replay {
         if written.is_empty() || dialect::command_spec(words).is_none() {
             let name = written.first().copied().or(words.get(1).map(Vec::as_slice));
             let skip = Skip { reason: reason.clone(), name: name.unwrap_or_default().to_vec() };
-            skipped.add(skip, Origin::LaterWrite)?;
+            skipped.add(skip, SkipOrigin::LaterWrite)?;
         }
         // The placeholder for a skipped key gets no expiry, because the key may have been emptied and recreated.
         written.into_iter().try_for_each(|name| {
@@ -249,7 +253,7 @@ impl Replay {
         }
         let keys = dialect::command_keys(words);
         let mut written = keys.iter().filter(|key| key.is_written && words[0] != b"DEL");
-        written.try_for_each(|key| skipped.add(skip(key.name), Origin::LaterWrite))
+        written.try_for_each(|key| skipped.add(skip(key.name), SkipOrigin::LaterWrite))
     }
 
     /// Replaces an unimportable key with a placeholder, or reports it immediately if that fails.
@@ -269,7 +273,7 @@ impl Replay {
             KeyContent::String([&self.placeholder_prefix[..], &number.to_le_bytes()].concat());
         let write = KeyWrite { database, key: skip.name.clone(), content, expiry_ms };
         let is_held = write.commands().all(|call| self.machine.call(database, &call).is_ok());
-        if is_held { Ok(()) } else { skipped.add(skip, Origin::LaterWrite) }
+        if is_held { Ok(()) } else { skipped.add(skip, SkipOrigin::LaterWrite) }
     }
 
     fn placeholder_reason(&mut self, database: u8, key: &[u8]) -> Option<Reason> {

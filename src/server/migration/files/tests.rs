@@ -15,7 +15,7 @@ use crate::target::KeyContent;
 
 const NOW_MS: i64 = 1_000_000;
 
-fn words(line: &str) -> Argv {
+fn split_words(line: &str) -> Argv {
     line.split(' ').map(Into::into).collect()
 }
 
@@ -23,18 +23,18 @@ fn key_item(database: u64, name: &str, value: Value, expiry_ms: Option<i64>) -> 
     Item::Key(Record { database, key: Some(name.into()), value, expiry_ms })
 }
 
-fn string(database: u64, name: &str) -> Item {
+fn string_item(database: u64, name: &str) -> Item {
     key_item(database, name, Value::String(b"1".into()), None)
 }
 
 /// Replays `log` on top of `base`. Returns the sorted keys, followed by the report of skipped items.
 fn replay_log(base: &[Item], log: &str) -> String {
     let (mut replay, mut skipped) = (Replay::new(NOW_MS), SkipLog::new(None, true).unwrap());
-    log.split("; ").for_each(|line| replay.collect_keys(words(line)));
+    log.split("; ").for_each(|line| replay.collect_keys(split_words(line)));
     for item in base {
         replay.load(item.clone(), &mut skipped).unwrap();
     }
-    log.split("; ").for_each(|line| replay.run(words(line), &mut skipped).unwrap());
+    log.split("; ").for_each(|line| replay.run_command(split_words(line), &mut skipped).unwrap());
     let mut found = Vec::new();
     let untouched = base.iter().filter_map(|item| replay.filter_untouched(item.clone()));
     found.extend(untouched.map(|item| describe_action(IMPORT_ALL.select_item(item).unwrap())));
@@ -86,8 +86,11 @@ fn nothing_expires_before_the_end_of_the_log() {
 fn commands_span_slots_and_databases() {
     let mut list = Collection::new(Type::List);
     list.push(b"", b"p");
-    let base =
-        [key_item(0, "l", Value::Collection(list), None), string(0, "weight_p"), string(2, "m")];
+    let base = [
+        key_item(0, "l", Value::Collection(list), None),
+        string_item(0, "weight_p"),
+        string_item(2, "m"),
+    ];
     let log = "RPUSH l q; LMOVE l k RIGHT LEFT; SORT l BY nosort GET weight_* STORE s; SELECT 2; MOVE m 3";
     assert_eq!(replay_log(&base, log), "0/k=q; 0/l=p; 0/s=1; 0/weight_p=1; 3/m=1");
 }
@@ -100,7 +103,7 @@ fn a_command_may_have_a_long_reply() {
 
 #[test]
 fn flushdb_and_swapdb_also_apply_to_snapshot_only_keys() {
-    let base = [string(0, "a"), string(1, "b"), string(2, "c"), string(0, "n")];
+    let base = [string_item(0, "a"), string_item(1, "b"), string_item(2, "c"), string_item(0, "n")];
     let log = "SWAPDB 0 1; SET gone 1; FLUSHDB; SWAPDB 1 5; SELECT 5; INCR n";
     assert_eq!(replay_log(&base, log), "2/c=1; 5/a=1; 5/n=2");
     assert_eq!(replay_log(&base, "INCR n; FLUSHALL; INCR n"), "0/n=1");
@@ -204,8 +207,8 @@ fn newer_redis_syntax_is_translated_to_supported_commands() {
         ("XTRIM s MINID = 3-0 LIMIT 9 DELREF", "XTRIM s MINID = 3-0 DELREF"),
         ("HSETEX h FIELDS 1 a 1 PXAT 7", "HSETEX h FIELDS 1 a 1 PXAT 7"),
     ] {
-        let expected: Vec<_> = plain.split("; ").map(words).collect();
-        assert_eq!(translate(words(logged), NOW_MS), expected, "{logged}");
+        let expected: Vec<_> = plain.split("; ").map(split_words).collect();
+        assert_eq!(translate(split_words(logged), NOW_MS), expected, "{logged}");
     }
 }
 
@@ -222,7 +225,10 @@ fn a_log_that_is_cut_anywhere_ends_with_its_last_whole_transaction() {
         let whole = ends.into_iter().rfind(|&end| end <= cut).unwrap();
         assert_eq!(log_commands(&log.as_bytes()[..cut]).unwrap().1, whole as u64, "cut at {cut}");
     }
-    assert_eq!(log_commands(log.as_bytes()).unwrap().0, [words("DEL \r\n"), words("INCR a")]);
+    assert_eq!(
+        log_commands(log.as_bytes()).unwrap().0,
+        [split_words("DEL \r\n"), split_words("INCR a")]
+    );
     for damaged in ["\0\0\0", "*0\r\n", "*1\r\n$-1\r\n", "*1\r\n$1\r\nabc", "*1\n"] {
         assert_eq!(log_commands(damaged.as_bytes()), None, "{damaged:?}");
     }

@@ -73,12 +73,16 @@ impl Changes {
                 self.current_db = database(selected)?;
                 return Ok(false);
             }
-            (Some(Id::SET), &[key, value]) => self.set(key, value, None),
+            (Some(Id::SET), &[key, value]) => self.record_set(key, value, None),
             (Some(Id::SET), &[key, value, b"PXAT", date]) => {
-                self.set(key, value, Some(number(date)?));
+                self.record_set(key, value, Some(number(date)?));
             }
             (Some(Id::MSET), pairs) => {
-                pairs.as_chunks().0.iter().for_each(|[key, value]| self.set(key, value, None));
+                pairs
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .for_each(|[key, value]| self.record_set(key, value, None));
             }
             (Some(Id::DEL | Id::UNLINK), keys) => {
                 for key in keys {
@@ -125,7 +129,7 @@ impl Changes {
         self.key_states.retain(|(own, _), _| *own != database);
     }
 
-    fn set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
+    fn record_set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
         let value = Value::String(value.to_vec());
         self.record_key_state(self.current_db, key, Some(KeyState::Present { value, expiry_ms }));
     }

@@ -27,7 +27,7 @@ use super::trouble::LiveError;
 use crate::libraries::Libraries;
 use crate::options::Options;
 use crate::selection::{Action, ImportFilter};
-use crate::skipped::{Origin, Reason, Skip};
+use crate::skipped::{Reason, Skip, SkipOrigin};
 use crate::target::{KeyContent, KeyWrite, Target};
 
 /// How long changes are gathered before they are applied.
@@ -43,7 +43,7 @@ const CAUGHT_UP_LAG: Duration = Duration::from_secs(1);
 /// The maximum number of consecutive snapshots without catching up. Each one makes the source fork.
 const FULL_SYNCS_MAX: u32 = 3;
 
-pub(super) struct Job {
+pub(super) struct ImportJob {
     pub(super) options: Options,
     pub(super) selection: ImportFilter,
     pub(super) topology: Topology,
@@ -59,7 +59,7 @@ pub(super) struct Job {
 pub(super) enum Event {
     /// A new snapshot of the source has started, which replaces any earlier one.
     SnapshotStarted,
-    Skipped(Skip, Origin),
+    Skipped(Skip, SkipOrigin),
     FunctionLibraries(Libraries),
     Status(Status),
     Failed(Failure),
@@ -80,7 +80,7 @@ pub(super) enum Phase {
     #[default]
     Connecting,
     Checking,
-    /// The follower has validated its snapshot, and waits for `Job::may_write`.
+    /// The follower has validated its snapshot, and waits for `ImportJob::may_write`.
     ReadyToWrite,
     Copying,
     CatchingUp,
@@ -110,7 +110,7 @@ enum Pass {
 }
 
 pub(super) struct Follower<'a> {
-    job: &'a Job,
+    job: &'a ImportJob,
     shard_index: usize,
     shard: &'a Shard,
     event_sender: &'a SyncSender<(usize, Event)>,
@@ -139,7 +139,11 @@ pub(super) struct Follower<'a> {
 
 impl Follower<'_> {
     /// Follows the shard with this number until the job stops or fails.
-    pub(super) fn run(job: &Job, shard_index: usize, event_sender: &SyncSender<(usize, Event)>) {
+    pub(super) fn run(
+        job: &ImportJob,
+        shard_index: usize,
+        event_sender: &SyncSender<(usize, Event)>,
+    ) {
         let outcome = Target::connect(&job.options).and_then(|target| {
             let (shard, clock) = (&job.topology.shards[shard_index], Clock::new());
             let mut follower = Follower {
@@ -374,7 +378,7 @@ impl Follower<'_> {
             Action::Skip(skip) => skip,
         };
         if pass != Pass::Writing {
-            self.send_event(Event::Skipped(skip, Origin::Snapshot(self.shard_index)));
+            self.send_event(Event::Skipped(skip, SkipOrigin::Snapshot(self.shard_index)));
         }
         Ok(())
     }
@@ -396,7 +400,7 @@ impl Follower<'_> {
                 self.collect_changes(link, changes, |command| {
                     positions.keys(&mut fetcher.source, command)
                 })?;
-                self.apply(changes, &mut fetcher)?;
+                self.apply_changes(changes, &mut fetcher)?;
                 self.status.lag_bytes = end.saturating_sub(link.position.offset);
                 if self.status.lag_bytes == 0 {
                     break;
@@ -451,7 +455,11 @@ impl Follower<'_> {
     }
 
     /// Applies `changes` to the target. On failure they stay pending, and reapplying them is harmless.
-    fn apply(&mut self, changes: &mut Changes, fetcher: &mut Fetcher) -> Result<(), LiveError> {
+    fn apply_changes(
+        &mut self,
+        changes: &mut Changes,
+        fetcher: &mut Fetcher,
+    ) -> Result<(), LiveError> {
         if !changes.flushed_dbs.is_empty() {
             let primary = &self.shard.primary;
             eprintln!("Redis at {primary} was flushed: deleting its keys from the target");
@@ -472,7 +480,7 @@ impl Follower<'_> {
         }
         self.target.flush()?;
         for skip in changes.skipped.drain(..) {
-            self.send_event(Event::Skipped(skip, Origin::LaterWrite));
+            self.send_event(Event::Skipped(skip, SkipOrigin::LaterWrite));
         }
         changes.clear();
         Ok(())
@@ -483,7 +491,7 @@ impl Follower<'_> {
         if let KeyState::Present { value, expiry_ms } = state {
             match self.job.selection.select_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
-                Err(skip) => self.send_event(Event::Skipped(skip, Origin::LaterWrite)),
+                Err(skip) => self.send_event(Event::Skipped(skip, SkipOrigin::LaterWrite)),
             }
         }
         if database != 0 && !self.job.selection.limits.supports_collections {

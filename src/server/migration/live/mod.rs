@@ -47,7 +47,7 @@ use super::report::Report;
 use super::selection::ImportFilter;
 use super::target::Target;
 use endpoint::Endpoint;
-use follower::{Event, Follower, Job, Phase, Status};
+use follower::{Event, Follower, ImportJob, Phase, Status};
 use switch::{FENCE_MIN_REPLICAS, manual_cutover_hint};
 use topology::Topology;
 
@@ -69,8 +69,14 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
         .map_err(Failure::general)?;
     let (may_write, should_stop) = ((options.dry_run || !options.flush).into(), false.into());
     let options = options.clone();
-    let job =
-        Arc::new(Job { options, selection, topology, finish_requested, may_write, should_stop });
+    let job = Arc::new(ImportJob {
+        options,
+        selection,
+        topology,
+        finish_requested,
+        may_write,
+        should_stop,
+    });
     let (sender, events) = sync_channel(EVENT_QUEUE_CAPACITY);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
@@ -83,7 +89,7 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
 
 /// Handles the follower threads' events. Succeeds only after all have exited, so that none overwrites a client's write.
 fn supervise_followers(
-    job: &Job,
+    job: &ImportJob,
     events: Receiver<(usize, Event)>,
     target: &mut Target,
     report: &mut Report,

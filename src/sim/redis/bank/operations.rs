@@ -185,11 +185,11 @@ impl KeyPrefixes {
             Activity::Initialize => {
                 let batons = (0..BANK_BRANCHES.len()).map(|place| self.moving_key(place, false));
                 let keys = [self.key(0, "list"), self.key(1, "set")].into_iter().chain(batons);
-                format!("{} {ELEMENT_COUNT}", script("EVAL", INIT_SCRIPT, keys))
+                format!("{} {ELEMENT_COUNT}", script_command("EVAL", INIT_SCRIPT, keys))
             }
             Activity::Audit => {
                 let keys_of = |place| ["money", "list", "set"].map(|kind| self.key(place, kind));
-                script("EVAL_RO", AUDIT_SCRIPT, (0..BANK_BRANCHES.len()).flat_map(keys_of))
+                script_command("EVAL_RO", AUDIT_SCRIPT, (0..BANK_BRANCHES.len()).flat_map(keys_of))
             }
             Activity::ReadAccounts => {
                 let keys =
@@ -197,28 +197,30 @@ impl KeyPrefixes {
                 format!("MGET {}", keys.collect::<Vec<_>>().join(" "))
             }
             Activity::Transfer(source, kind, from, to) => {
-                script("EVAL", source, [count, self.key(from, kind), self.key(to, kind)])
+                script_command("EVAL", source, [count, self.key(from, kind), self.key(to, kind)])
             }
             Activity::MoveListElement(from, to) => {
                 format!("LMOVE {} {} LEFT RIGHT", self.key(from, "list"), self.key(to, "list"))
             }
-            Activity::RenewMarkers => {
-                script("EVAL", MARKERS_SCRIPT, [count].into_iter().chain(everywhere("mark")))
-            }
+            Activity::RenewMarkers => script_command(
+                "EVAL",
+                MARKERS_SCRIPT,
+                [count].into_iter().chain(everywhere("mark")),
+            ),
             Activity::SingleSlotWrite => format!("INCR {}", self.key(at, &format!("beside{at}"))),
             Activity::IncrementCounter(Mode::Native | Mode::Call) => format!("INCR {tickets}"),
             Activity::IncrementCounter(Mode::Script(place, _)) => {
-                script("EVAL", INCREMENT_SCRIPT, [self.key(place, "stubs"), tickets])
+                script_command("EVAL", INCREMENT_SCRIPT, [self.key(place, "stubs"), tickets])
             }
             Activity::ReadCounter(Mode::Native) => format!("GET {tickets}"),
             Activity::ReadCounter(Mode::Call) => {
-                script("EVAL_RO", "return redis.call('get', KEYS[1])", [tickets])
+                script_command("EVAL_RO", "return redis.call('get', KEYS[1])", [tickets])
             }
             Activity::ReadCounter(Mode::Script(place, _)) => {
                 let keys = [self.key(place, "stubs"), tickets];
-                script("EVAL_RO", "return redis.call('get', KEYS[2])", keys)
+                script_command("EVAL_RO", "return redis.call('get', KEYS[2])", keys)
             }
-            Activity::MoveKey(place, onwards) => script(
+            Activity::MoveKey(place, onwards) => script_command(
                 "EVAL",
                 MOVE_KEY_SCRIPT,
                 [onwards, !onwards].map(|it| self.moving_key(place, it)),
@@ -227,10 +229,12 @@ impl KeyPrefixes {
                 format!("EXISTS {} {}", self.moving_key(place, false), self.moving_key(place, true))
             }
             Activity::ScanForMovingKey(place) => {
-                format!("{} *baton{place}", script("EVAL", COUNT_KEYS_SCRIPT, [count]))
+                format!("{} *baton{place}", script_command("EVAL", COUNT_KEYS_SCRIPT, [count]))
             }
             Activity::SetExpiring(place, ms) => format!("SET {} 1 PX {ms}", loan(place)),
-            Activity::Persist(place) => script("EVAL", PERSIST_SCRIPT, [count, loan(place)]),
+            Activity::Persist(place) => {
+                script_command("EVAL", PERSIST_SCRIPT, [count, loan(place)])
+            }
             Activity::CheckPersisted(place, _) => format!("EXISTS {}", loan(place)),
         }
     }
@@ -251,7 +255,7 @@ impl KeyPrefixes {
 }
 
 /// Builds a script command. The source uses tabs, because the command line is split at spaces.
-fn script(command: &str, source: &str, keys: impl IntoIterator<Item = String>) -> String {
+fn script_command(command: &str, source: &str, keys: impl IntoIterator<Item = String>) -> String {
     let (source, keys) = (source.split_whitespace(), keys.into_iter().collect::<Vec<_>>());
     format!("{command} {} {} {}", source.collect::<Vec<_>>().join("\t"), keys.len(), keys.join(" "))
 }

@@ -243,7 +243,7 @@ impl Collection<'_> {
 
     /// Returns the rank after the last entry. Not metered, to match versions in which this was simply the length.
     pub fn end_of_entries(&self) -> usize {
-        let first_record = large::tree_key(Kind::Stream, records::GROUPS.prefix());
+        let first_record = large::tree_key(Kind::Stream, records::GROUP_DIRECTORY.prefix());
         self.tree().map_or(0, |items| items.rank(first_record))
     }
 

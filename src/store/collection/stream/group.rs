@@ -6,7 +6,7 @@
 use sunstar_base::Rules;
 use sunstar_rdb::StreamId;
 
-use super::records::{GROUPS, RecordSection, TYPE_OFFSET, Tag, group_of, varints};
+use super::records::{GROUP_DIRECTORY, RecordSection, TYPE_OFFSET, Tag, group_of, varints};
 use crate::collection::element::Element;
 use crate::collection::value::Collection;
 
@@ -22,13 +22,13 @@ pub struct Group {
     last_consumer_id: u64,
     /// The serial number of the newest delivery, which orders those of one millisecond. Increases.
     pub(super) delivery_serial: u64,
-    pub(super) layout: Layout,
+    pub(super) table_layout: TableLayout,
     /// The wrapping count of rows ever added to the pending-by-ID table. Kept only in the `TimeSearchable` layout.
-    pub(super) inserts: u64,
+    pub(super) inserted_rows: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(super) enum TableLayout {
     /// Pending entries are indexed by ID and by consumer. Cluster version 5 creates this layout.
     Plain = 0,
     /// Pending entries are indexed by ID, by consumer and by delivery time. The time index is built on first use.
@@ -64,17 +64,17 @@ impl ConsumerId {
 impl Collection<'_> {
     /// Returns the stream's consumer group called `name`.
     pub fn group(&self, name: &[u8]) -> Option<Group> {
-        GROUPS.get(self, name).map(Group::decode)
+        GROUP_DIRECTORY.get(self, name).map(Group::decode)
     }
 
     /// Returns the stream's consumer groups, sorted by name.
     pub fn groups(&self) -> impl Iterator<Item = (&[u8], Group)> {
-        GROUPS.records_from(self, &[]).map(|it| (it.name, Group::decode(it.value)))
+        GROUP_DIRECTORY.records_from(self, &[]).map(|it| (it.name, Group::decode(it.value)))
     }
 
     /// Returns the number of consumer groups.
     pub fn group_count(&self) -> usize {
-        GROUPS.ranks(self).len()
+        GROUP_DIRECTORY.rank_range(self).len()
     }
 
     /// Adds a consumer group. The name must be new, and the stream must already have a header.
@@ -85,9 +85,12 @@ impl Collection<'_> {
         rules: Rules,
     ) -> Group {
         let number = group_of(self.at(self.len() - 1)).saturating_add(1);
-        let layout =
-            if rules.searches_pending_entries() { Layout::TimeSearchable } else { Layout::Plain };
-        let group = Group { last_id, entries_read, number, layout, ..Group::decode(&[]) };
+        let table_layout = if rules.searches_pending_entries() {
+            TableLayout::TimeSearchable
+        } else {
+            TableLayout::Plain
+        };
+        let group = Group { last_id, entries_read, number, table_layout, ..Group::decode(&[]) };
         if group.has_time_index() && last_id == StreamId::ZERO {
             self.mark_untrimmable(&[], StreamId::MAX);
         }
@@ -99,19 +102,24 @@ impl Collection<'_> {
 
     /// Writes a modified consumer group's record back to the stream.
     pub fn put_group(&mut self, name: &[u8], group: &Group) {
-        let Group { number, last_consumer_id, delivery_serial, inserts, .. } = *group;
+        let Group { number, last_consumer_id, delivery_serial, inserted_rows, .. } = *group;
         let ([ms, sequence], read) = (group.last_id.parts(), encode_optional(group.entries_read));
-        let layout = group.layout as u64;
+        let layout = group.table_layout as u64;
         let numbers =
-            [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserts];
-        GROUPS.put_numbers(self, name, &numbers[..7 + usize::from(group.has_time_index())]);
+            [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserted_rows];
+        GROUP_DIRECTORY.put_numbers(
+            self,
+            name,
+            &numbers[..7 + usize::from(group.has_time_index())],
+        );
     }
 
     /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8], group: &Group) {
-        let [first, last] = [Tag::NameDirectory, Tag::Last].map(|it| group.section(it).ranks(self));
+        let [first, last] =
+            [Tag::NameDirectory, Tag::Last].map(|it| group.section(it).rank_range(self));
         self.remove_range(first.start..last.end);
-        GROUPS.remove(self, name);
+        GROUP_DIRECTORY.remove(self, name);
         self.lower_trim_frontier(StreamId::ZERO);
     }
 }
@@ -136,7 +144,7 @@ impl Group {
 
     /// Returns the number of consumers in the group.
     pub fn consumer_count(&self, stream: &Collection<'_>) -> usize {
-        self.section(Tag::NameDirectory).ranks(stream).len()
+        self.section(Tag::NameDirectory).rank_range(stream).len()
     }
 
     /// Returns a consumer's name, which is empty for [`ConsumerId::UNOWNED`].
@@ -175,7 +183,7 @@ impl Group {
 
     /// Returns whether the group's pending entries can be searched by delivery time.
     pub const fn has_time_index(&self) -> bool {
-        matches!(self.layout, Layout::TimeSearchable)
+        matches!(self.table_layout, TableLayout::TimeSearchable)
     }
 
     pub(super) const fn section(&self, topic: Tag) -> RecordSection {
@@ -183,15 +191,31 @@ impl Group {
     }
 
     pub(super) fn decode(value: &[u8]) -> Self {
-        let [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserts] =
-            varints(value);
+        let [
+            number,
+            ms,
+            sequence,
+            read,
+            last_consumer_id,
+            delivery_serial,
+            table_layout,
+            inserted_rows,
+        ] = varints(value);
         let (last_id, entries_read) = (StreamId::new(ms, sequence), read.checked_sub(1));
-        let layout = match layout {
-            0 => Layout::Plain,
-            1 => Layout::SortedByTime,
-            _ => Layout::TimeSearchable,
+        let table_layout = match table_layout {
+            0 => TableLayout::Plain,
+            1 => TableLayout::SortedByTime,
+            _ => TableLayout::TimeSearchable,
         };
-        Self { last_id, entries_read, number, last_consumer_id, delivery_serial, layout, inserts }
+        Self {
+            last_id,
+            entries_read,
+            number,
+            last_consumer_id,
+            delivery_serial,
+            table_layout,
+            inserted_rows,
+        }
     }
 }
 

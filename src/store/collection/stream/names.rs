@@ -69,7 +69,7 @@ impl<'a> NameResolver<'a> {
 impl Collection<'_> {
     /// Finds or adds `names` in the newest page. Returns their location, and whether a new page had to be started.
     pub(super) fn intern_names(&mut self, names: &[u8]) -> (FieldNamesRef, bool) {
-        let newest = NAME_PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default();
+        let newest = NAME_PAGES.get_unmetered(self, NEWEST_PAGE_KEY).unwrap_or_default();
         let (mut rest, mut sets) = (newest, 0);
         let number = take_varint(&mut rest);
         if names.len() > PAGE_BYTES - NAME_SET_OVERHEAD_MAX {
@@ -102,7 +102,7 @@ impl Collection<'_> {
 
     /// Returns the number of the field-name page that new stream entries use.
     pub(super) fn newest_page(&self) -> u64 {
-        take_varint(&mut NAME_PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default())
+        take_varint(&mut NAME_PAGES.get_unmetered(self, NEWEST_PAGE_KEY).unwrap_or_default())
     }
 
     /// Removes field-name pages that no stream entry uses, except the newest page.
@@ -115,8 +115,9 @@ impl Collection<'_> {
     }
 
     fn field_name_page(&self, number: u64) -> &[u8] {
-        let newest =
-            NAME_PAGES.peek(self, NEWEST_PAGE_KEY).filter(|it| take_varint(&mut &**it) == number);
-        newest.or_else(|| NAME_PAGES.peek(self, &number.to_be_bytes())).unwrap_or_default()
+        let newest = NAME_PAGES
+            .get_unmetered(self, NEWEST_PAGE_KEY)
+            .filter(|it| take_varint(&mut &**it) == number);
+        newest.or_else(|| NAME_PAGES.get_unmetered(self, &number.to_be_bytes())).unwrap_or_default()
     }
 }

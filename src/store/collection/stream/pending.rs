@@ -7,7 +7,7 @@ use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::acknowledged::{DEFERRED_ACKS_MAX, DeferredAcks};
-use super::group::{ConsumerId, Group, Layout};
+use super::group::{ConsumerId, Group, TableLayout};
 use super::records::{Tag, varints};
 use super::rows::{AgeSummary, DeliveryAge, RowTable};
 use super::summaries::SummaryTable;
@@ -135,7 +135,7 @@ impl Group {
 
     /// Returns whether [`Self::pending_by_age`] can be called without first calling [`Self::sort_by_time`].
     pub const fn is_sorted_by_time(&self) -> bool {
-        !matches!(self.layout, Layout::Plain)
+        !matches!(self.table_layout, TableLayout::Plain)
     }
 
     /// Returns the pending IDs and their delivery times, oldest first. May omit entries that were trimmed.
@@ -167,7 +167,7 @@ impl Group {
     pub fn pending_count(&self, stream: &Collection<'_>) -> u64 {
         if self.has_time_index() {
             let acknowledged = self.deferred_acks(stream);
-            let rows = self.inserts.wrapping_sub(acknowledged.removed_rows);
+            let rows = self.inserted_rows.wrapping_sub(acknowledged.removed_rows);
             return rows.saturating_sub(acknowledged.count() as u64);
         }
         let counts = self.section(Tag::PendingCounts).records_from(stream, &[]);
@@ -275,17 +275,17 @@ impl Group {
         }
     }
 
-    /// Converts a group from the version 5 layout to `Layout::TimeSearchable`, if it has few pending entries.
+    /// Converts a group from the version 5 layout to `TableLayout::TimeSearchable`, if it has few pending entries.
     pub fn make_searchable_if_small(&mut self, stream: &mut Collection<'_>) {
         if self.has_time_index()
-            || self.id_table().section.ranks(stream).len() > LAYOUT_UPGRADE_BLOCKS_MAX
+            || self.id_table().section.rank_range(stream).len() > LAYOUT_UPGRADE_BLOCKS_MAX
         {
             return;
         }
         let rows: Vec<_> = self.id_table().rows_from(stream, [0; 2]).collect();
-        let [first, last] = [Tag::ById, Tag::ByTime].map(|it| self.section(it).ranks(stream));
+        let [first, last] = [Tag::ById, Tag::ByTime].map(|it| self.section(it).rank_range(stream));
         stream.remove_range(first.start..last.end);
-        (self.layout, self.inserts) = (Layout::TimeSearchable, rows.len() as u64);
+        (self.table_layout, self.inserted_rows) = (TableLayout::TimeSearchable, rows.len() as u64);
         apply_changes(stream, self.id_table(), &mut rows.iter().map(|&row| (row, true)).collect());
         let mut owned = rows.into_iter().map(|row| (timed_consumer_row(row), true)).collect();
         apply_changes(stream, self.timed_consumer_table(), &mut owned);
@@ -297,7 +297,7 @@ impl Group {
         if self.is_sorted_by_time() {
             return;
         }
-        self.layout = Layout::SortedByTime;
+        self.table_layout = TableLayout::SortedByTime;
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
             let rows = self.id_table().rows_from(stream, first.parts()).take(INDEX_BATCH_SIZE);
@@ -344,12 +344,12 @@ impl Group {
                 cursor.set(stream, new);
                 removed.extend(new.is_none().then_some(id));
                 if self.has_time_index() {
-                    self.inserts = self.inserts.wrapping_add(old.is_none().into());
+                    self.inserted_rows = self.inserted_rows.wrapping_add(old.is_none().into());
                     push_row_change(&mut dated, [old, new].map(|row| row.map(timed_consumer_row)));
                 } else {
                     push_row_change(&mut owned, [old, new].map(|row| row.map(consumer_row)));
                 }
-                if self.layout == Layout::SortedByTime {
+                if self.table_layout == TableLayout::SortedByTime {
                     push_row_change(&mut timed, [old, new].map(|row| row.map(time_row)));
                 }
             }

@@ -9,7 +9,7 @@
 
 use sunstar_rdb::StreamId;
 
-use super::records::{GROUPS, TRIM_CANDIDATES, TRIM_FRONTIER};
+use super::records::{GROUP_DIRECTORY, TRIM_CANDIDATES, TRIM_FRONTIER};
 use super::rows::RowTable;
 use crate::collection::value::Collection;
 
@@ -23,7 +23,7 @@ impl Collection<'_> {
     /// Returns the ID below which `XTRIM ACKED` can remove only the [candidates](Self::trim_candidates), once all
     /// groups have [flushed](super::Group::flush_acks) their acknowledgements.
     pub fn trim_frontier(&self) -> StreamId {
-        TRIM_FRONTIER.peek(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
+        TRIM_FRONTIER.get_unmetered(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
     }
 
     /// Returns, in order, the IDs below the trim frontier that have stopped being pending in some group.
@@ -52,7 +52,7 @@ impl Collection<'_> {
             return TRIM_FRONTIER.put(self, &[], &id.to_bytes());
         }
         TRIM_FRONTIER.remove(self, &[]);
-        self.remove_range(TRIM_CANDIDATES.ranks(self));
+        self.remove_range(TRIM_CANDIDATES.rank_range(self));
     }
 
     /// Records that a consumer group skipped the entries after `last` without making them pending.
@@ -69,8 +69,8 @@ impl Collection<'_> {
         }
         ids.sort_unstable();
         self.set_trim_candidates(&ids, true);
-        let blocks = TRIM_CANDIDATES.ranks(self).len();
-        let further = self.len() - GROUPS.rank(self, &[]) - blocks;
+        let blocks = TRIM_CANDIDATES.rank_range(self).len();
+        let further = self.len() - GROUP_DIRECTORY.rank(self, &[]) - blocks;
         // Drop an oversized candidate list, so that streams that never use `XTRIM ACKED` stop maintaining it.
         if blocks > CANDIDATE_BLOCKS_BASE + further / 2 {
             self.lower_trim_frontier(StreamId::ZERO);

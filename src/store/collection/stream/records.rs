@@ -17,7 +17,7 @@ pub(super) const TYPE_OFFSET: usize = GROUP_OFFSET + 8;
 const PREFIX_BYTES: usize = TYPE_OFFSET + 1;
 
 /// The section that lists consumer groups by name. It uses group number 0, which no group has.
-pub(super) const GROUPS: RecordSection = RecordSection::new(0, Tag::NameDirectory);
+pub(super) const GROUP_DIRECTORY: RecordSection = RecordSection::new(0, Tag::NameDirectory);
 
 /// The stream-wide record sections for shared field names and for the state of `XTRIM ACKED`.
 pub(super) const NAME_PAGES: RecordSection = RecordSection::with_raw_type(0, 1);
@@ -81,7 +81,11 @@ impl RecordSection {
     }
 
     /// Like `get`, but not metered, because earlier cluster versions lack these records and charged no lookup.
-    pub(super) fn peek<'a>(self, stream: &'a Collection<'_>, key: &[u8]) -> Option<&'a [u8]> {
+    pub(super) fn get_unmetered<'a>(
+        self,
+        stream: &'a Collection<'_>,
+        key: &[u8],
+    ) -> Option<&'a [u8]> {
         let items = stream.tree()?;
         self.with_record_name(key, |name| items.get((u64::MAX, name))).map(|it| it.value)
     }
@@ -102,7 +106,7 @@ impl RecordSection {
         self.with_record_name(key, |name| stream.remove(name));
     }
 
-    pub(super) fn ranks(self, stream: &Collection<'_>) -> Range<usize> {
+    pub(super) fn rank_range(self, stream: &Collection<'_>) -> Range<usize> {
         let mut next = self;
         next.0[TYPE_OFFSET] += 1;
         self.rank(stream, &[])..next.rank(stream, &[])

@@ -87,7 +87,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         stream: &Collection<'_>,
         is_wanted: impl Fn(&[u64; N]) -> bool,
     ) -> Option<[u64; N]> {
-        let mut blocks = stream.range(self.section.ranks(stream)).rev();
+        let mut blocks = stream.range(self.section.rank_range(stream)).rev();
         blocks.find_map(|block| rows_in(block.value).filter(&is_wanted).last())
     }
 

@@ -19,7 +19,7 @@ use crate::collection::value::Collection;
 /// A table with one row per block: the block's key, left-padded with zeros, and the age of its oldest row.
 pub(super) type SummaryTable = RowTable<3, 5>;
 
-type Rows<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
+type RowIter<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
 
 impl SummaryTable {
     /// Creates a summary table, whose last columns hold a delivery time and serial number.
@@ -38,7 +38,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         stream: &'a Collection<'a>,
         key: [u64; K],
         time_ms: u64,
-    ) -> Rows<'a, N> {
+    ) -> RowIter<'a, N> {
         let closed =
             self.summary_table(stream).map(|it| it.idle_since(stream, pad_key(key), time_ms));
         let (bounds, mut last) = (closed.into_iter().flatten().map(block_bound), None);
@@ -53,7 +53,11 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
     }
 
     /// The rows from `key` on, oldest first.
-    pub(super) fn rows_by_age<'a>(self, stream: &'a Collection<'a>, key: [u64; K]) -> Rows<'a, N> {
+    pub(super) fn rows_by_age<'a>(
+        self,
+        stream: &'a Collection<'a>,
+        key: [u64; K],
+    ) -> RowIter<'a, N> {
         let closed = self.summary_table(stream).map(|it| it.rows_by_age(stream, pad_key(key)));
         let mut closed = closed.into_iter().flatten().peekable();
         let (mut heap, mut seen) = (BinaryHeap::new(), BTreeSet::new());

@@ -13,7 +13,7 @@ use crate::collection::{Collection, DiffCursor, Format, Kind, SavedItems, UndoLo
 use crate::tree::Item;
 
 const V5_RULES: Rules = ClusterVersion::FIFTH.rules();
-const V6: Rules = ClusterVersion::SIXTH.rules();
+const V6_RULES: Rules = ClusterVersion::SIXTH.rules();
 
 fn stream_with_group(rules: Rules) -> (Collection<'static>, Group) {
     let mut stream = Collection::new(Kind::Stream);
@@ -80,7 +80,7 @@ fn compare_pending(stream: &Collection<'_>, group: Group, model: &PendingModel, 
 
 #[test]
 fn all_orders_of_pending_entries_agree_with_a_map() {
-    for (seed, rules) in (0..4).zip([V5_RULES, V6].into_iter().cycle()) {
+    for (seed, rules) in (0..4).zip([V5_RULES, V6_RULES].into_iter().cycle()) {
         println!("seed {seed}");
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
@@ -113,14 +113,14 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
         assert_eq!(group.has_time_index(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
-        let remaining = stream.len() - NAME_PAGES.ranks(&stream).len();
+        let remaining = stream.len() - NAME_PAGES.rank_range(&stream).len();
         assert_eq!(remaining, 2, "the header and the entry stay");
     }
 }
 
 #[test]
 fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
-    for (rules, records) in [(V5_RULES, 11), (V6, 12)] {
+    for (rules, records) in [(V5_RULES, 11), (V6_RULES, 12)] {
         let (mut stream, mut group) = stream_with_group(rules);
         let ids: Vec<_> =
             (0..10_000).map(|it| StreamId::new((1 << 40) + it / 50, it % 50)).collect();
@@ -171,7 +171,7 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
                 0 => StreamId::new(last.parts()[0] + 1, 0),
                 _ => StreamId(last.0 + (1 << (random.u32(..56) >> random.u8(..6)))),
             };
-            let (texts, rules) = (random_fields(random), [V5_RULES, V6][round / 20 % 2]);
+            let (texts, rules) = (random_fields(random), [V5_RULES, V6_RULES][round / 20 % 2]);
             stream.add_entry(id, &texts.iter().map(Vec::as_slice).collect::<Vec<_>>(), rules);
             model.insert(id, texts);
             ids.push(id);
@@ -208,16 +208,20 @@ fn field_names_are_shared_and_unique_names_cost_little() {
     };
     for step in [1, 1 << 64] {
         for sets in [1, 12] {
-            assert!(size_of_each(V6, step, sets) <= 40, "{}", size_of_each(V6, step, sets));
+            assert!(
+                size_of_each(V6_RULES, step, sets) <= 40,
+                "{}",
+                size_of_each(V6_RULES, step, sets)
+            );
         }
-        assert!(size_of_each(V6, step, 10_000) < size_of_each(V5_RULES, step, 10_000));
+        assert!(size_of_each(V6_RULES, step, 10_000) < size_of_each(V5_RULES, step, 10_000));
     }
 }
 
 #[test]
 fn a_part_with_a_malformed_packed_key_is_rejected() {
     let mut stream = Collection::new(Kind::Stream);
-    stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], V6);
+    stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], V6_RULES);
     let (form, part, _) = stream.make_large().encode_part(None, DiffCursor::default(), 1_000);
     assert_eq!(part[..15], *b"\x07\x07\0\0\0\0\0\0\0\x02\xF1\x09\x02\x01v");
     assert!(form.needs_version_6(&part[..15]) && form.needs_version_6(&part[15..]));
@@ -232,7 +236,7 @@ fn a_part_with_a_malformed_packed_key_is_rejected() {
 
 #[test]
 fn malformed_records_and_entries_cause_no_panic() {
-    for (seed, rules) in (0..400).zip([V5_RULES, V6].into_iter().cycle()) {
+    for (seed, rules) in (0..400).zip([V5_RULES, V6_RULES].into_iter().cycle()) {
         println!("seed {seed}");
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
@@ -265,14 +269,15 @@ fn malformed_records_and_entries_cause_no_panic() {
 
 #[test]
 fn a_short_trim_is_charged_and_undone_like_single_removals() {
-    let (mut stream, _) = stream_with_group(V6);
-    (1..900).for_each(|id| stream.add_entry(StreamId::new(id / 9, id), &[b"f", &[7; 40]], V6));
+    let (mut stream, _) = stream_with_group(V6_RULES);
+    (1..900)
+        .for_each(|id| stream.add_entry(StreamId::new(id / 9, id), &[b"f", &[7; 40]], V6_RULES));
     let whole = stream.make_large().hash();
     for count in [15, 16, 100, 255, 256] {
         let [together, singly] = [count, 1].map(|step| {
             let (large, start, end) =
                 (stream.make_large(), sunstar_meter::total_work_used(), 1 + step);
-            large.begin_undo_log(UndoLog::new(0, SavedItems::default(), V6, None));
+            large.begin_undo_log(UndoLog::new(0, SavedItems::default(), V6_RULES, None));
             (0..count / step).for_each(|_| large.remove_range(1..end));
             let trail = large.take_undo_log().unwrap();
             let work = sunstar_meter::total_work_used() - start;

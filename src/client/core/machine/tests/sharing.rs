@@ -100,7 +100,7 @@ fn a_lost_connection_fails_over_every_group_on_it() {
     world.submit_appends(KEYS, 0..KEYS, b"x");
     world.perform_actions();
     // The first node dies while all of its requests are in flight.
-    world.network_faults.refused = 100;
+    world.network_faults.connect_refused = 100;
     for connection in ready_links(&world) {
         let node = world.core.shared.links[&connection].purpose;
         if matches!(node, Purpose::Commands(home) if home.node == NodeId(1)) {

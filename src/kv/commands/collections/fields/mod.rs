@@ -113,7 +113,9 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         for [name, value] in pairs {
             match ttl_change {
                 Some(TtlChange::Keep) => hash.put_keep_ttl(name, value),
-                Some(TtlChange::ExpireAt(deadline)) => hash.put_until(name, value, deadline),
+                Some(TtlChange::ExpireAt(deadline)) => {
+                    hash.put_with_deadline(name, value, deadline)
+                }
                 _ => hash.put(name, value),
             };
         }

@@ -10,7 +10,7 @@ use sunstar_commands::{Command, Flags, ScriptMode};
 use sunstar_generator::{KEYS_MAX, Sample};
 use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
-use super::groups::{Groups, KEYS, SLOTS, START_MS, Setup};
+use super::groups::{KEYS, SLOTS, START_MS, Setup, TestGroups};
 use super::{KeyStates, uses_keyspace};
 use crate::WaitNotice;
 
@@ -29,7 +29,7 @@ const SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply
     redis.call('incr', KEYS[1]) return {1, reply, 2}";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum CommandForm {
     Plain,
     Multi,
     Script,
@@ -53,14 +53,14 @@ pub(super) enum Route {
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) sample: Sample,
-    pub(super) form: Form,
-    pub(super) repeats: usize,
+    pub(super) form: CommandForm,
+    pub(super) repeat_count: usize,
     /// Whether the request's keys have TTLs, and whether its transaction watches them.
     has_ttls: bool,
     watches_keys: bool,
 }
 
-impl Form {
+impl CommandForm {
     pub(super) fn supports(self, row: &'static Command) -> bool {
         if self == Self::Script {
             return row.container().in_scripts != ScriptMode::NotAllowed;
@@ -76,9 +76,9 @@ impl Route {
 }
 
 impl Request {
-    pub(super) fn new(sample: Sample, form: Form, random: &mut Rng) -> Self {
-        let (has_ttls, watches_keys) = (random.bool(), form == Form::Multi && random.bool());
-        Self { sample, form, repeats: 1, has_ttls, watches_keys }
+    pub(super) fn new(sample: Sample, form: CommandForm, random: &mut Rng) -> Self {
+        let (has_ttls, watches_keys) = (random.bool(), form == CommandForm::Multi && random.bool());
+        Self { sample, form, repeat_count: 1, has_ttls, watches_keys }
     }
 
     /// Returns the number of keys to create for the request.
@@ -98,15 +98,15 @@ impl Request {
         routes
     }
 
-    pub(super) fn set_up_groups(&self, route: Route, fills: KeyStates) -> Groups {
+    pub(super) fn set_up_groups(&self, route: Route, fills: KeyStates) -> TestGroups {
         let uses_all = uses_keyspace(self.sample.command);
-        let mut groups = Groups::new(ClusterVersion::NEWEST, route.crosses_groups(), uses_all);
+        let mut groups = TestGroups::new(ClusterVersion::NEWEST, route.crosses_groups(), uses_all);
         for (key, &fill) in fills[..self.key_count()].iter().enumerate() {
             groups.set_up_key(key, fill, self.sample.content, self.has_ttls);
             if self.watches_keys && fill != Setup::Expired {
                 let reply = groups.write(SLOTS[key], &call_of(["WATCH", KEYS[key]])).unwrap();
                 let sign = str::from_utf8(&reply).unwrap().lines().last().unwrap();
-                groups.watched.extend([KEYS[key].into(), sign.into()]);
+                groups.watched_keys.extend([KEYS[key].into(), sign.into()]);
             }
         }
         if uses_all {
@@ -118,12 +118,12 @@ impl Request {
 
     /// Returns whether the command failed, looking inside the reply of its transaction or script.
     pub(super) fn is_error(&self, reply: &[u8]) -> bool {
-        let is_wrapped = matches!(self.form, Form::Multi | Form::Script);
+        let is_wrapped = matches!(self.form, CommandForm::Multi | CommandForm::Script);
         reply.starts_with(b"-") || is_wrapped && reply.starts_with(b"*3\r\n:1\r\n-")
     }
 
     /// Sends the request by `route`. Returns the reply, or `None` if it was rejected without being executed.
-    pub(super) fn send(&self, groups: &mut Groups, route: Route) -> Option<Vec<u8>> {
+    pub(super) fn send(&self, groups: &mut TestGroups, route: Route) -> Option<Vec<u8>> {
         groups.advance_clock();
         let home = match route {
             Route::CrossGroup(key) => key,
@@ -134,11 +134,11 @@ impl Request {
             (SLOTS[home], self.encode_call(groups, home), self.sample.command);
         match route {
             Route::Direct if self.is_blocking() => block_then_cancel(groups, &call),
-            Route::Direct if self.form == Form::Plain && command.is_read() => {
+            Route::Direct if self.form == CommandForm::Plain && command.is_read() => {
                 groups.read(slot, &call)
             }
             // A multi-key `ONCE` must use `LOCAL` instead, or it would cache the error for an unserved slot.
-            Route::Direct if self.form != Form::Once || self.key_count() == 1 => {
+            Route::Direct if self.form != CommandForm::Once || self.key_count() == 1 => {
                 groups.write(slot, &call)
             }
             Route::Direct | Route::Local => {
@@ -167,39 +167,48 @@ impl Request {
     /// Returns whether the request is sent with `BLOCK` when one group has all its keys.
     pub(super) fn is_blocking(&self) -> bool {
         self.sample.command.has(Flags::BLOCKING)
-            && (self.form == Form::Plain || self.form == Form::Once && self.key_count() == 1)
+            && (self.form == CommandForm::Plain
+                || self.form == CommandForm::Once && self.key_count() == 1)
     }
 
     /// Encodes the request as a call to the slot of key number `home`.
-    pub(super) fn encode_call(&self, groups: &Groups, home: usize) -> Vec<u8> {
+    pub(super) fn encode_call(&self, groups: &TestGroups, home: usize) -> Vec<u8> {
         let Sample { command, ref words, key_count, .. } = self.sample;
         let head = call_of(uses_keyspace(command).then_some("KEYSPACE"));
         let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", COUNTER_KEY]));
         let parts = match self.form {
-            Form::Plain => vec![own],
-            Form::Multi => vec![
-                call_of(["EXEC", &(groups.watched.len() / 2).to_string()]),
-                call_of(&groups.watched),
-                call_of([&count].into_iter().chain(vec![&own; self.repeats]).chain([&count])),
+            CommandForm::Plain => vec![own],
+            CommandForm::Multi => vec![
+                call_of(["EXEC", &(groups.watched_keys.len() / 2).to_string()]),
+                call_of(&groups.watched_keys),
+                call_of([&count].into_iter().chain(vec![&own; self.repeat_count]).chain([&count])),
             ],
-            Form::Script => vec![
-                call_of(["RUN", "", "", "", &SCRIPT.replace("TIMES", &self.repeats.to_string())]),
+            CommandForm::Script => vec![
+                call_of([
+                    "RUN",
+                    "",
+                    "",
+                    "",
+                    &SCRIPT.replace("TIMES", &self.repeat_count.to_string()),
+                ]),
                 call_of([&(1 + key_count).to_string(), COUNTER_KEY]),
                 call_of(&KEYS[..key_count]),
                 call_of(words),
             ],
-            Form::Once => vec![call_of(["ONCE", KEYS[home], &format!("{START_MS}-1-1"), "1"]), own],
+            CommandForm::Once => {
+                vec![call_of(["ONCE", KEYS[home], &format!("{START_MS}-1-1"), "1"]), own]
+            }
         };
         Scope { database: 0, is_across: self.key_count() > 1 || home > 0 }.around(&parts.concat())
     }
 }
 
 /// Sends one step of a blocking wait, such as `START` or `CANCEL`, to the slot of the first key.
-pub(super) fn send_block_step(groups: &mut Groups, step: &str, call: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn send_block_step(groups: &mut TestGroups, step: &str, call: &[u8]) -> Option<Vec<u8>> {
     groups.write(SLOTS[0], &[&call_of(["BLOCK", step, "id"]), call].concat())
 }
 
-fn block_then_cancel(groups: &mut Groups, call: &[u8]) -> Option<Vec<u8>> {
+fn block_then_cancel(groups: &mut TestGroups, call: &[u8]) -> Option<Vec<u8>> {
     let reply = send_block_step(groups, "START", call)?;
     if WaitNotice::read(&reply).is_none() {
         return Some(reply);
@@ -211,7 +220,7 @@ fn block_then_cancel(groups: &mut Groups, call: &[u8]) -> Option<Vec<u8>> {
 
 /// Makes one attempt at a cross-group transaction, and releases all its locks afterwards.
 fn run_transaction(
-    groups: &mut Groups,
+    groups: &mut TestGroups,
     home: Slot,
     runs: Option<&SlotRanges>,
     call: &[u8],

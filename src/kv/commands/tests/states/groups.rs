@@ -85,13 +85,13 @@ pub(super) struct DumpedValue {
 
 /// The state machines under test: a single group, or one group for each of [`SLOTS`].
 #[derive(Default)]
-pub(super) struct Groups {
+pub(super) struct TestGroups {
     machines: Vec<(Machine, SessionId)>,
     now_ms: u64,
     pub(super) exhausted: Option<Resource>,
     access_fault: Option<(Slot, AccessFault)>,
     /// The keys that the client watches, each followed by its version token.
-    pub(super) watched: Vec<Vec<u8>>,
+    pub(super) watched_keys: Vec<Vec<u8>>,
 }
 
 pub(super) fn key_names() -> [String; KEYS_MAX] {
@@ -111,7 +111,7 @@ impl Resource {
     }
 }
 
-impl Groups {
+impl TestGroups {
     /// Creates the groups. Creating all slots is slow, so most tests have only the slots of their keys.
     pub(super) fn new(version: ClusterVersion, are_several: bool, have_all_slots: bool) -> Self {
         let mut served = vec![SlotSet::new(); if are_several { SLOTS.len() } else { 1 }];

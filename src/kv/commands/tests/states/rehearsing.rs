@@ -8,7 +8,7 @@ use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 use sunstar_txn::{Keepers, SlotRanges, Transaction};
 
-use super::groups::{Groups, SLOTS};
+use super::groups::{SLOTS, TestGroups};
 use crate::{Rehearsal, RehearsalConfig, ResumeContext};
 
 #[derive(Default)]
@@ -22,13 +22,17 @@ struct Gateway {
 }
 
 /// Runs a call as a trial run at the gateway and commits it. Returns the reply, or `None` if it exceeded a limit.
-pub(super) fn run_at_gateway(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
+pub(super) fn run_at_gateway(groups: &mut TestGroups, call: Vec<u8>) -> Option<Vec<u8>> {
     run_coordinator(groups, Gateway::default(), Method::Rehearsed, &SLOTS[..1], call)
 }
 
 /// Like [`run_at_gateway`], but first lets two groups try to execute the call themselves. The primary slot is the last
 /// of `SLOTS`, which the call does not use. `is_beside`: the call's keys are in the primary's group.
-pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> Option<Vec<u8>> {
+pub(super) fn run_delegated(
+    groups: &mut TestGroups,
+    call: Vec<u8>,
+    is_beside: bool,
+) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
     let primary_group = slots[..if is_beside { slots.len() } else { 1 }].to_vec();
     let gateway = Gateway { primary_group, ..Gateway::default() };
@@ -36,7 +40,7 @@ pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> O
 }
 
 fn run_coordinator(
-    groups: &mut Groups,
+    groups: &mut TestGroups,
     mut gateway: Gateway,
     method: Method,
     slots: &[Slot],

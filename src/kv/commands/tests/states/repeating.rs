@@ -7,8 +7,8 @@ use fastrand::Rng;
 use sunstar_base::ClusterVersion;
 use sunstar_generator::{Content, KEYS_MAX, Sample};
 
-use super::gateway::{Form, Request, Route};
-use super::groups::{self, Groups, Resource, Setup};
+use super::gateway::{CommandForm, Request, Route};
+use super::groups::{self, Resource, Setup, TestGroups};
 use super::rehearsing::run_at_gateway;
 use super::{PrintOnPanic, SAMPLE_ATTEMPTS_MAX, for_each_command};
 
@@ -41,19 +41,19 @@ const PATHS: [CallPath; 3] = [
 
 #[test]
 fn repeated_arguments_use_bounded_memory() {
-    for_each_command(Form::Plain, repeat_arguments, |row| {
+    for_each_command(CommandForm::Plain, repeat_arguments, |row| {
         !row.keys.is_empty() && (row.synopsis.contains("...") || row.name.contains("rand"))
     });
 }
 
 #[test]
 fn repeated_commands_in_multi_use_bounded_memory() {
-    for_each_command(Form::Multi, repeat_command, |row| !row.keys.is_empty());
+    for_each_command(CommandForm::Multi, repeat_command, |row| !row.keys.is_empty());
 }
 
 #[test]
 fn repeated_commands_in_a_script_use_bounded_memory() {
-    for_each_command(Form::Script, repeat_command, |row| !row.keys.is_empty());
+    for_each_command(CommandForm::Script, repeat_command, |row| !row.keys.is_empty());
 }
 
 fn repeat_arguments(of_row: &Request, random: &mut Rng) {
@@ -69,7 +69,7 @@ fn repeat_arguments(of_row: &Request, random: &mut Rng) {
 
 fn repeat_command(of_row: &Request, random: &mut Rng) {
     let mut request = valid_request(of_row, 2, random);
-    request.repeats = REPEAT_COUNT;
+    request.repeat_count = REPEAT_COUNT;
     check_memory_use(&request, ClusterVersion::NEWEST, PATHS[random.usize(..PATHS.len())]);
 }
 
@@ -90,9 +90,9 @@ fn valid_request(of_row: &Request, repeats: usize, random: &mut Rng) -> Request 
     draw(seed.unwrap_or_default(), repeats, of_row.form)
 }
 
-fn populated_groups(request: &Request, version: ClusterVersion, way: CallPath) -> Groups {
+fn populated_groups(request: &Request, version: ClusterVersion, way: CallPath) -> TestGroups {
     let is_direct = matches!(way, CallPath::Routed(Route::Direct));
-    let mut groups = Groups::new(version, !is_direct, false);
+    let mut groups = TestGroups::new(version, !is_direct, false);
     for key in 0..request.key_count() {
         groups.set_up_key(key, Setup::Populated, request.sample.content, false);
     }

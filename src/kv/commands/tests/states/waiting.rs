@@ -6,14 +6,14 @@ use sunstar_base::call::call_of;
 use sunstar_commands::{Flags, Id};
 use sunstar_generator::KEYS_MAX;
 
-use super::gateway::{Form, Request, Route, send_block_step};
-use super::groups::{Groups, KEYS, SLOTS, Setup};
+use super::gateway::{CommandForm, Request, Route, send_block_step};
+use super::groups::{KEYS, SLOTS, Setup, TestGroups};
 use super::{InjectedFault, Outcome, PrintOnPanic, for_each_command, key_states};
 use crate::WaitNotice;
 
 #[test]
 fn a_waiter_takes_its_element_once_or_leaves_it() {
-    for form in [Form::Plain, Form::Once] {
+    for form in [CommandForm::Plain, CommandForm::Once] {
         for_each_command(form, check_all_states, |row| row.has(Flags::BLOCKING));
     }
 }
@@ -32,7 +32,7 @@ fn check_all_states(request: &Request, random: &mut Rng) {
 }
 
 /// Creates groups with empty keys. For `XREADGROUP`, creates the group and consumer, which a cancelled wait would leave.
-fn set_up_groups(request: &Request) -> Groups {
+fn set_up_groups(request: &Request) -> TestGroups {
     let mut groups = request.set_up_groups(Route::Direct, [Setup::Absent; KEYS_MAX]);
     if let (Id::XREADGROUP, [_, _, group, consumer, ..]) =
         (request.sample.command.id, &request.sample.words[..])
@@ -59,7 +59,8 @@ fn check(request: &Request, key: usize, disturbance: InjectedFault, is_early: bo
     let mut commands = request.sample.content.setup_commands(KEYS[key], key);
     commands.retain(|words| !words[0].ends_with("GROUP"));
     let push = [call_of(["EXEC", "0"]), call_of(commands.iter().map(call_of))].concat();
-    let maybe_push = |it: &mut Groups| it.write(SLOTS[key], &push).is_some_and(|it| it[0] != b'-');
+    let maybe_push =
+        |it: &mut TestGroups| it.write(SLOTS[key], &push).is_some_and(|it| it[0] != b'-');
     if is_early {
         disturbance.inject(&mut groups);
     }

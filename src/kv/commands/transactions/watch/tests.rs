@@ -162,7 +162,7 @@ impl Watcher {
 struct WatchSimulation {
     rng: fastrand::Rng,
     groups: [TestGroup; 2],
-    owner: usize,
+    owner_group: usize,
     now: u64,
     redis_model: RedisModel,
     watchers: Vec<Watcher>,
@@ -176,7 +176,7 @@ impl WatchSimulation {
         Self {
             rng: fastrand::Rng::with_seed(seed),
             groups,
-            owner: 0,
+            owner_group: 0,
             now: 1_000,
             redis_model: RedisModel::default(),
             watchers: Vec::new(),
@@ -196,7 +196,7 @@ impl WatchSimulation {
         match self.rng.u8(..40) {
             0 => self.move_slot(),
             1 => {
-                let machine = &mut self.groups[self.owner].machine;
+                let machine = &mut self.groups[self.owner_group].machine;
                 *machine = machine.clone_via_snapshot(64);
             }
             2..15 if self.watchers.len() < 6 => self.start_watcher(),
@@ -207,7 +207,7 @@ impl WatchSimulation {
     fn start_watcher(&mut self) {
         let keys: BTreeSet<String> = (0..self.rng.usize(1..4)).map(|_| self.random_key()).collect();
         let keys: Vec<String> = keys.into_iter().collect();
-        let signs = self.groups[self.owner].read_versions(&keys);
+        let signs = self.groups[self.owner_group].read_versions(&keys);
         for (key, sign) in keys.iter().zip(&signs) {
             assert!(sign.is_some() || !self.redis_model.0.contains_key(key), "{key} is there");
         }
@@ -261,7 +261,7 @@ impl WatchSimulation {
             16 => &["GET", key],
             _ => &["DEL", key],
         };
-        self.groups[self.owner].call(words);
+        self.groups[self.owner_group].call(words);
         let touched = self.redis_model.call(words, self.now);
         self.touch(&touched);
     }
@@ -272,7 +272,7 @@ impl WatchSimulation {
         let mut unknown: Vec<_> =
             watcher.keys.iter_mut().filter(|(_, sign)| sign.is_none()).collect();
         let words = std::iter::once("WATCH").chain(unknown.iter().map(|(key, _)| &key[..]));
-        let reply = self.groups[self.owner].call(&words.collect::<Vec<_>>());
+        let reply = self.groups[self.owner_group].call(&words.collect::<Vec<_>>());
         let signs = parse_tokens(&reply);
         assert_eq!(signs.len(), unknown.len());
         for ((_, sign), told) in unknown.iter_mut().zip(signs) {
@@ -287,7 +287,7 @@ impl WatchSimulation {
         let count = keys.len().to_string();
         let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
         let words: Vec<&str> = ["EXEC", &count].into_iter().chain(signs).collect();
-        let reply = self.groups[self.owner].call(&words);
+        let reply = self.groups[self.owner_group].call(&words);
         let failed = reply == b"_\r\n";
         assert!(failed || reply == b"*0\r\n");
         let expected = is_touched || failed && was_touched;
@@ -298,12 +298,13 @@ impl WatchSimulation {
     fn unwatch(&mut self, at: usize) {
         let keys = self.watchers.swap_remove(at).keys;
         let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
-        self.groups[self.owner].call(&std::iter::once("UNWATCH").chain(signs).collect::<Vec<_>>());
+        self.groups[self.owner_group]
+            .call(&std::iter::once("UNWATCH").chain(signs).collect::<Vec<_>>());
     }
 
     fn move_slot(&mut self) {
         let [one, other] = &mut self.groups;
-        let (source, target) = if self.owner == 0 { (one, other) } else { (other, one) };
+        let (source, target) = if self.owner_group == 0 { (one, other) } else { (other, one) };
         target.begin_entry(self.now);
         let since = target.machine.begin_import(test_slot()).expect("absent");
         let first = source.machine.export(test_slot()).expect("served");
@@ -324,7 +325,7 @@ impl WatchSimulation {
         target.begin_entry(self.now);
         target.machine.serve_slot(test_slot(), since).expect("it has arrived");
         source.machine.drop_slot(test_slot(), frozen).expect("frozen");
-        self.owner = 1 - self.owner;
+        self.owner_group = 1 - self.owner_group;
     }
 }
 
@@ -334,7 +335,7 @@ fn transactions_fail_when_those_of_redis_do() {
     for seed in 0..100 {
         let mut world = WatchSimulation::new(seed);
         (0..300).for_each(|_| world.step());
-        world.groups[world.owner].begin_entry(world.now);
+        world.groups[world.owner_group].begin_entry(world.now);
         while let Some(last) = world.watchers.len().checked_sub(1) {
             if world.watchers[last].is_ready() {
                 world.exec(last);
@@ -342,8 +343,12 @@ fn transactions_fail_when_those_of_redis_do() {
                 world.watch_missing_keys(last);
             }
         }
-        assert_eq!(world.groups[world.owner].machine.tables().marker_count(), 0, "seed {seed}");
-        let machine = &world.groups[world.owner].machine;
+        assert_eq!(
+            world.groups[world.owner_group].machine.tables().marker_count(),
+            0,
+            "seed {seed}"
+        );
+        let machine = &world.groups[world.owner_group].machine;
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash(), "seed {seed}");
         told.iter_mut().zip(world.outcome_counts).for_each(|(all, own)| *all += own);
     }

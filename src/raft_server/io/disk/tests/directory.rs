@@ -39,7 +39,7 @@ fn a_storage_that_is_dropped_with_its_executor_frees_the_directory() {
     for index in 1..4 {
         run(async {
             let storage = open_storage(directory.path()).await;
-            let start = (index == 1).then_some(RESET);
+            let start = (index == 1).then_some(RESET_RECORD);
             write(&storage, GROUP, start.into_iter().chain([entry(1, index, 9)])).await;
             assert_eq!(read_log(&storage, GROUP).await.unwrap().entries.len() as u64, index);
         });
@@ -113,7 +113,7 @@ fn a_first_start_can_be_interrupted_at_each_step() {
             let files = read_files(directory.path());
             assert!(files.keys().eq(["log-end", "raft-host", "segment-0.log"]));
             let storage = open_storage(directory.path()).await;
-            write(&storage, GROUP, [RESET]).await;
+            write(&storage, GROUP, [RESET_RECORD]).await;
             close_storage(storage).await;
             fs::remove_file(directory.path().join("segment-0.log")).unwrap();
             assert_damaged(try_open(directory.path()).await, "segment-0.log");

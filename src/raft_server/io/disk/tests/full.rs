@@ -32,7 +32,7 @@ async fn fill_disk(path: &Path) -> (DiskStorage, Vec<Record>) {
     let storage = open_fillable_storage(path).await;
     // Restart to get exactly one spare. A running log creates one or two, depending on the disk's speed.
     fs::write(path.join(DISK_FULL_FLAG_FILE), "").expect("a file");
-    write(&storage, GROUP, [RESET]).await;
+    write(&storage, GROUP, [RESET_RECORD]).await;
     close_storage(storage).await;
     fs::remove_file(path.join(DISK_FULL_FLAG_FILE)).expect("it exists");
     let storage = open_fillable_storage(path).await;
@@ -41,7 +41,7 @@ async fn fill_disk(path: &Path) -> (DiskStorage, Vec<Record>) {
     let entries = (1..=3).map(|index| entry(1, index, 15_000));
     write(&storage, GROUP, entries.clone()).await;
     wait_until(|| storage.is_full()).await;
-    (storage, [RESET].into_iter().chain(entries).collect())
+    (storage, [RESET_RECORD].into_iter().chain(entries).collect())
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_full_disk_stores_votes_reopens_and_recovers_when_idle() {
         close_storage(storage).await;
         let storage = open_fillable_storage(path).await;
         assert!(storage.is_full());
-        assert_eq!(read_log(&storage, GROUP).await, replay(records));
+        assert_eq!(read_log(&storage, GROUP).await, replay_records(records));
         write(&storage, GROUP, [VOTE]).await;
         fs::remove_file(path.join(DISK_FULL_FLAG_FILE)).unwrap();
         wait_until(|| !storage.is_full()).await;
@@ -89,7 +89,7 @@ fn a_write_beyond_the_reserve_waits_for_space_until_cancelled() {
         close_storage(storage).await;
         let storage = open_fillable_storage(path).await;
         records.extend(entries);
-        assert_eq!(read_log(&storage, GROUP).await, replay(records));
+        assert_eq!(read_log(&storage, GROUP).await, replay_records(records));
         close_storage(storage).await;
     });
 }

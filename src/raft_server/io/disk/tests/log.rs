@@ -18,20 +18,20 @@ async fn recover_log(path: &Path) -> Option<StoredLog> {
 #[test]
 fn one_write_of_maximal_entries_can_span_segments() {
     let entries = (1..=4).map(|index| entry(1, index, crate::COMMAND_BYTES_MAX + 4096));
-    let records: Vec<_> = [RESET].into_iter().chain(entries).collect();
+    let records: Vec<_> = [RESET_RECORD].into_iter().chain(entries).collect();
     in_directory(async |path| {
         let storage = DiskStorage::open(path, NODE).await.unwrap();
         write(&storage, GROUP, records.clone()).await;
         close_storage(storage).await;
         // Reopening with other options works, because the marker file stores the segment size.
-        assert!(recover_log(path).await == replay(records));
+        assert!(recover_log(path).await == replay_records(records));
     });
 }
 
 #[test]
 fn records_too_large_for_a_segment_are_an_error() {
-    let many = (0..600).map(|log| (GroupId(log), RESET)).collect();
-    for records in [vec![(GROUP, RESET), (GROUP, entry(1, 1, 60_000))], many] {
+    let many = (0..600).map(|log| (GroupId(log), RESET_RECORD)).collect();
+    for records in [vec![(GROUP, RESET_RECORD), (GROUP, entry(1, 1, 60_000))], many] {
         in_directory(async |path| {
             let storage = open_storage(path).await;
             let error = storage.write(records).await.unwrap_err();
@@ -44,10 +44,10 @@ fn records_too_large_for_a_segment_are_an_error() {
 #[test]
 fn a_torn_write_leaves_a_prefix_of_its_records() {
     let vote = Record::HardState(HardState { term: Term(4), vote: Some(NodeId(2)) });
-    let mut records = vec![RESET, vote, Record::Doubt(Some(Doubt::Votes))];
+    let mut records = vec![RESET_RECORD, vote, Record::Doubt(Some(Doubt::Votes))];
     let durable = records.len();
     // No two of the large entries share a batch.
-    records.extend([entry(1, 1, 16_250), Record::Remove, RESET, entry(2, 1, 9_000)]);
+    records.extend([entry(1, 1, 16_250), Record::Remove, RESET_RECORD, entry(2, 1, 9_000)]);
     records.push(entry(2, 2, 9_000));
     in_directory(async |path| {
         let mut images = Vec::new();
@@ -66,10 +66,11 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
             let torn = restore_files(&torn);
             let storage = open_storage(torn.path()).await;
             let found = read_log(&storage, GROUP).await;
-            let count = (kept..=records.len()).find(|&it| replay(records[..it].to_vec()) == found);
+            let count =
+                (kept..=records.len()).find(|&it| replay_records(records[..it].to_vec()) == found);
             let count = count.unwrap_or_else(|| panic!("cut at {cut}: {found:?} is no prefix"));
             (states, kept) = (states + usize::from(count > kept), count);
-            write(&storage, GroupId(1), [RESET]).await;
+            write(&storage, GroupId(1), [RESET_RECORD]).await;
             close_storage(storage).await;
             assert_eq!(recover_log(torn.path()).await, found, "cut at {cut}");
         }
@@ -82,10 +83,10 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
 fn a_dropped_write_is_finished_before_the_storage_closes() {
     in_directory(async |path| {
         let storage = open_storage(path).await;
-        let records = vec![(GROUP, RESET), (GROUP, entry(1, 1, 9))];
+        let records = vec![(GROUP, RESET_RECORD), (GROUP, entry(1, 1, 9))];
         assert!(poll_once(storage.write(records)).await.is_none());
         close_storage(storage).await;
-        assert_eq!(recover_log(path).await, replay([RESET, entry(1, 1, 9)]));
+        assert_eq!(recover_log(path).await, replay_records([RESET_RECORD, entry(1, 1, 9)]));
     });
 }
 
@@ -95,10 +96,10 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
     let options = Options { segment_bytes: 256 << 10, ..SMALL_OPTIONS };
     run(async {
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
-        write(&storage, busy, [RESET]).await;
+        write(&storage, busy, [RESET_RECORD]).await;
         for index in 1..=1_000 {
             let quiet = GroupId(u32::try_from(index).unwrap());
-            let mut records = vec![(quiet, RESET), (quiet, entry(1, 1, 50))];
+            let mut records = vec![(quiet, RESET_RECORD), (quiet, entry(1, 1, 50))];
             records.push((busy, entry(1, index, 12_000)));
             records.push((busy, Record::Trim(Index(index - 1))));
             storage.write(records).await.unwrap();
@@ -107,7 +108,10 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
         close_storage(storage).await;
         let storage = open_storage(directory.path()).await;
         for quiet in 1..=1_000 {
-            assert_eq!(read_log(&storage, GroupId(quiet)).await, replay([RESET, entry(1, 1, 50)]));
+            assert_eq!(
+                read_log(&storage, GroupId(quiet)).await,
+                replay_records([RESET_RECORD, entry(1, 1, 50)])
+            );
         }
         close_storage(storage).await;
     });
@@ -121,7 +125,7 @@ fn removed_logs_do_not_accumulate_in_preambles() {
             let storage = open_storage(path).await;
             for round in life * 15..(life + 1) * 15 {
                 let logs = (round * 100..(round + 1) * 100).map(GroupId);
-                storage.write(logs.clone().map(|log| (log, RESET)).collect()).await.unwrap();
+                storage.write(logs.clone().map(|log| (log, RESET_RECORD)).collect()).await.unwrap();
                 storage.write(logs.map(|log| (log, Record::Remove)).collect()).await.unwrap();
                 assert_eq!(read_log(&storage, GroupId(round * 50)).await, None);
             }
@@ -132,7 +136,7 @@ fn removed_logs_do_not_accumulate_in_preambles() {
 
 /// Fills about 30 segments with entries 1 to 100.
 async fn grow_log(storage: &DiskStorage, path: &Path) {
-    write(storage, GROUP, [RESET]).await;
+    write(storage, GROUP, [RESET_RECORD]).await;
     write(storage, GROUP, (1..=100).map(|index| entry(1, index, 15_000))).await;
     assert!(count_segments(path) > 25);
 }
@@ -176,7 +180,7 @@ fn an_idle_log_writes_its_closing_batch() {
         // Disable direct I/O, because the test reads the file concurrently through the page cache.
         let options = Options { idle_delay: POLL_INTERVAL, is_direct: false, ..SMALL_OPTIONS };
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
-        write(&storage, GROUP, [RESET, entry(1, 1, 3_000)]).await;
+        write(&storage, GROUP, [RESET_RECORD, entry(1, 1, 3_000)]).await;
         while batch_offsets(&fs::read(&path).unwrap()).len() < 3 {
             crate::io::timers::sleep(POLL_INTERVAL).await;
         }
@@ -198,8 +202,8 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
     run(async {
         let storage = open_storage(directory.path()).await;
         fs::create_dir(&obstacle).unwrap();
-        let mut records = vec![RESET];
-        write(&storage, GROUP, [RESET]).await;
+        let mut records = vec![RESET_RECORD];
+        write(&storage, GROUP, [RESET_RECORD]).await;
         let error = loop {
             let next = entry(1, records.len() as u64, 5_000);
             match storage.write(vec![(GROUP, next.clone())]).await {
@@ -211,7 +215,7 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
         storage.write(vec![(GROUP, Record::Remove)]).await.unwrap_err();
         storage.close().await.unwrap_err();
         fs::remove_dir(&obstacle).unwrap();
-        assert_eq!(recover_log(directory.path()).await, replay(records));
+        assert_eq!(recover_log(directory.path()).await, replay_records(records));
     });
 }
 
@@ -222,7 +226,7 @@ fn the_segment_is_open_for_durable_writes() {
         run(async {
             let options = Options { is_direct, ..SMALL_OPTIONS };
             let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
-            write(&storage, GROUP, [RESET]).await;
+            write(&storage, GROUP, [RESET_RECORD]).await;
             let segment = directory.path().join("segment-0.log");
             let [descriptor] = &open_descriptors(&segment)[..] else { panic!("one is open") };
             let info = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).unwrap();

@@ -21,7 +21,7 @@ use crate::parts::{Record, SnapshotReader, SnapshotWriter, Storage, StorageError
 
 const NODE: NodeId = NodeId(3);
 const GROUP: GroupId = GroupId(7);
-const RESET: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
+const RESET_RECORD: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
 const LONG_TIMEOUT: Duration = Duration::from_hours(1);
 /// Options with small segments, no extra batch written when idle, and a long timeout for the directory lock.
 const SMALL_OPTIONS: Options = Options {
@@ -87,7 +87,7 @@ fn entry(term: u64, index: u64, bytes: usize) -> Record {
     })
 }
 
-fn replay(records: impl IntoIterator<Item = Record>) -> Option<StoredLog> {
+fn replay_records(records: impl IntoIterator<Item = Record>) -> Option<StoredLog> {
     let mut log = None;
     records.into_iter().for_each(|record| StoredLog::apply(&mut log, record));
     log

@@ -25,7 +25,7 @@ impl Model {
         let doubt = Record::Doubt(doubts[random.usize(..doubts.len())]);
         if self.expected_log.is_none() {
             *self = Self { has_repeated_trim: true, ..Self::default() };
-            let start = [RESET, Record::HardState(HardState::default()), doubt];
+            let start = [RESET_RECORD, Record::HardState(HardState::default()), doubt];
             return match random.usize(..=start.len()) {
                 0 => vec![Record::Remove],
                 count => start[..count].to_vec(),
@@ -116,7 +116,7 @@ async fn run_writes(path: &Path, seed: u64, options: Options) {
     }
     // Once the logs stop growing, segments that hold only obsolete entries must be released.
     for _ in 0..400 {
-        write(&storage, GroupId(LOG_COUNT), [RESET]).await;
+        write(&storage, GroupId(LOG_COUNT), [RESET_RECORD]).await;
     }
     close_storage(storage).await;
     let entries = models.values().flat_map(|it| &it.expected_log).flat_map(|it| &it.entries);

@@ -38,7 +38,7 @@ fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
     let old = vec![b"old".to_vec()];
     in_directory(async |directory| {
         let storage = open_storage(directory).await;
-        write(&storage, GROUP, [RESET]).await;
+        write(&storage, GROUP, [RESET_RECORD]).await;
         save_snapshot(&storage, GROUP, &old).await;
         drop(poll_once(storage.create_snapshot(GROUP)).await);
         drop(poll_once(storage.open_snapshot(GROUP)).await);
@@ -120,8 +120,9 @@ fn a_damaged_length_does_not_buffer_the_whole_file() {
 #[test]
 fn spilled_entries_are_readable_from_an_unlinked_file() {
     let sizes = [0, 7, 3 << 20, 1, 600 << 10, 600 << 10, 0];
-    let entries =
-        replay((5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes))).unwrap().entries;
+    let entries = replay_records((5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes)))
+        .unwrap()
+        .entries;
     in_directory(async |directory| {
         let storage = open_storage(directory).await;
         let spill = storage.spill(entries.clone()).await.unwrap().unwrap();

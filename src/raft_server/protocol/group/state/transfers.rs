@@ -6,7 +6,7 @@ use sunstar_merge::Cut;
 use crate::protocol::jobs::Pipe;
 
 /// The number of election timeouts without a message from the peer, after which a transfer is abandoned.
-pub(crate) const IDLE_TIMEOUTS: u64 = 10;
+pub(crate) const IDLE_ELECTION_TIMEOUTS_MAX: u64 = 10;
 
 pub(crate) struct IncomingSnapshot {
     pub from: NodeId,

@@ -17,7 +17,10 @@ fn with_open_request() -> StateHashes {
 }
 
 /// Records each member's hash, and returns the comparison result that the last one produced.
-fn record(agreement: &mut StateHashes, hashes: &[(u64, Option<u64>)]) -> Option<HashVerdict> {
+fn record_hashes(
+    agreement: &mut StateHashes,
+    hashes: &[(u64, Option<u64>)],
+) -> Option<HashVerdict> {
     let all_up = |_| true;
     let mut last = None;
     for &(node, hash) in hashes {
@@ -29,7 +32,7 @@ fn record(agreement: &mut StateHashes, hashes: &[(u64, Option<u64>)]) -> Option<
 #[test]
 fn equal_hashes_report_no_difference() {
     let mut agreement = with_open_request();
-    assert_eq!(record(&mut agreement, &[(1, Some(7)), (2, Some(7)), (3, Some(7))]), None);
+    assert_eq!(record_hashes(&mut agreement, &[(1, Some(7)), (2, Some(7)), (3, Some(7))]), None);
     assert_eq!((agreement.agreed_index(), agreement.last_mismatch()), (INDEX, None));
     assert_eq!(agreement.poll(TERM, INDEX, &FOLLOWERS), None, "nothing new");
     let next = INDEX.next();
@@ -43,7 +46,7 @@ fn the_majority_identifies_the_diverged_member() {
         let hash = |node| (node, Some(if node == wrong { 8 } else { 7 }));
         let mut told = Vec::new();
         for node in 1..=3 {
-            told.extend(record(&mut agreement, &[hash(node)]));
+            told.extend(record_hashes(&mut agreement, &[hash(node)]));
         }
         let members = vec![NodeId(wrong)];
         assert_eq!(told, [HashVerdict::Diverged { majority_hash: 7, members }]);
@@ -57,9 +60,9 @@ fn the_majority_identifies_the_diverged_member() {
 #[test]
 fn without_a_majority_no_member_is_blamed() {
     let mut agreement = with_open_request();
-    let told = record(&mut agreement, &[(1, Some(7)), (2, Some(8))]);
+    let told = record_hashes(&mut agreement, &[(1, Some(7)), (2, Some(8))]);
     assert_eq!(told, None, "the third may decide it");
-    assert_eq!(record(&mut agreement, &[(3, Some(9))]), Some(HashVerdict::NoMajority));
+    assert_eq!(record_hashes(&mut agreement, &[(3, Some(9))]), Some(HashVerdict::NoMajority));
 
     let mut agreement = with_open_request();
     let third_is_down = |node| node != NodeId(3);
@@ -95,7 +98,7 @@ fn a_learner_is_checked_but_does_not_count_towards_a_majority() {
 #[test]
 fn a_quarantined_member_does_not_count() {
     let mut agreement = with_open_request();
-    assert_eq!(record(&mut agreement, &[(1, Some(7)), (3, None), (2, Some(7))]), None);
+    assert_eq!(record_hashes(&mut agreement, &[(1, Some(7)), (3, None), (2, Some(7))]), None);
     assert_eq!(agreement.agreed_index(), INDEX);
     assert!(agreement.has_diverged(NodeId(3)));
 }
@@ -103,7 +106,7 @@ fn a_quarantined_member_does_not_count() {
 #[test]
 fn a_hash_request_is_retried_and_then_abandoned() {
     let mut agreement = with_open_request();
-    record(&mut agreement, &[(1, Some(7)), (2, Some(7))]);
+    record_hashes(&mut agreement, &[(1, Some(7)), (2, Some(7))]);
     for _ in 1..ROUNDS_MAX {
         let later = INDEX.next();
         assert_eq!(agreement.poll(TERM, later, &FOLLOWERS), Some((INDEX, vec![NodeId(3)])));
@@ -119,7 +122,7 @@ fn answers_for_another_index_are_ignored() {
     let mut agreement = with_open_request();
     let early = agreement.add_hash(NodeId(2), Index(39), Some(8), &configuration(), |_| true);
     assert_eq!(early, None);
-    assert_eq!(record(&mut agreement, &[(1, Some(7)), (3, Some(7)), (2, Some(7))]), None);
+    assert_eq!(record_hashes(&mut agreement, &[(1, Some(7)), (3, Some(7)), (2, Some(7))]), None);
     assert_eq!(agreement.agreed_index(), INDEX);
 }
 

@@ -15,7 +15,7 @@ fn workload(interval: u64, connections: &[u64]) -> Vec<Request> {
 }
 
 /// Returns when each request is released. The wall clock is `offset` ahead of the core's monotonic clock.
-fn run(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64> {
+fn release_times(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64> {
     let (mut beat, mut begun) = (BatchTimer::default(), Vec::new());
     beat.set_cpu_wait(cpu_wait);
     for (k, &(now, connection, length)) in requests.iter().enumerate() {
@@ -34,13 +34,18 @@ fn run(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64> {
 }
 
 fn request_delays(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
-    run(cpu_wait, 0, requests).iter().zip(requests).map(|(begun, it)| begun - it.0).collect()
+    release_times(cpu_wait, 0, requests)
+        .iter()
+        .zip(requests)
+        .map(|(begun, it)| begun - it.0)
+        .collect()
 }
 
 #[test]
 fn cores_with_different_starts_and_periods_tick_together() {
     for (cpu_wait, offset, period) in [(128, 0, 1_024), (300, 77, 2_048), (90_000, 5_001, 4_096)] {
-        let mut begun = run(Micros(cpu_wait), offset, &workload(300, &[1, 2, 3])).split_off(100);
+        let mut begun =
+            release_times(Micros(cpu_wait), offset, &workload(300, &[1, 2, 3])).split_off(100);
         begun.dedup();
         assert!(begun.iter().all(|at| (at + offset) % period == 0), "{begun:?}");
         assert!(begun.windows(2).all(|pair| pair[1] - pair[0] == period), "{begun:?}");
@@ -79,7 +84,7 @@ fn a_client_that_is_left_alone_soon_stops_waiting() {
 fn a_large_request_releases_the_delayed_ones() {
     let mut requests = workload(300, &[1, 2]);
     requests.push((300_001, 3, BATCH_BYTES_MAX));
-    assert_eq!(run(HIGH_CPU_WAIT, 0, &requests)[999..], [300_001; 2]);
+    assert_eq!(release_times(HIGH_CPU_WAIT, 0, &requests)[999..], [300_001; 2]);
 }
 
 #[test]
@@ -93,6 +98,9 @@ fn whatever_clients_do_no_request_waits_for_more_than_a_period() {
         };
         let requests: Vec<_> = (0..1_000).map(request).collect();
         let longest = request_delays(Micros(u64::MAX), &requests).into_iter().max();
-        assert!(longest.is_some_and(|it| it > 0 && it <= PERIOD_MAX.0), "seed {seed}: {longest:?}");
+        assert!(
+            longest.is_some_and(|it| it > 0 && it <= BATCH_PERIOD_MAX.0),
+            "seed {seed}: {longest:?}"
+        );
     }
 }

@@ -66,11 +66,11 @@ fn a_halt_is_encoded_with_the_state() {
     let mut machine = Machine::new(GROUP, &SlotSet::new());
     let mut state = GroupState::converged_at(3);
     let lost_groups = vec![GroupId(2), GroupId(9)];
-    state.set_halt(Halt { round: 7, index: Index(11), may_lack_data: true, lost_groups });
+    state.set_halt(MigrationHalt { round: 7, index: Index(11), may_lack_data: true, lost_groups });
     let annex = state.encode();
     machine.set_host_metadata(annex.clone());
     let mut read = GroupState::load(&machine).expect("as written");
     read.copy_change_count(&state);
     assert_eq!(read, state);
-    assert_eq!(Halt::decode(&annex[..30]), Err(StateError::WrongLength(30)));
+    assert_eq!(MigrationHalt::decode(&annex[..30]), Err(StateError::WrongLength(30)));
 }

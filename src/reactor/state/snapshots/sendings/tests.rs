@@ -44,7 +44,7 @@ fn send_chunks(sendings: &mut OutgoingSnapshots) -> Vec<(u64, u64, bool)> {
     std::iter::from_fn(next).collect()
 }
 
-fn ack(sendings: &mut OutgoingSnapshots, next_offset: u64, now: Time) -> Progress {
+fn ack(sendings: &mut OutgoingSnapshots, next_offset: u64, now: Time) -> TransferProgress {
     sendings.handle_ack(now, FOLLOWER, ChunkAck { transfer: 1, next_offset, failed: false })
 }
 
@@ -62,7 +62,7 @@ fn pieces_follow_each_other_within_the_window_to_the_end() {
         let sending = &sendings.in_flight[&FOLLOWER];
         let in_flight = next - sending.acked_offset();
         assert!(in_flight < WINDOW_BYTES.end() + 2 * PIECE_BYTES as u64, "{in_flight}");
-        if ack(&mut sendings, next, Time(1)) == Progress::Finished {
+        if ack(&mut sendings, next, Time(1)) == TransferProgress::Finished {
             break;
         }
     }
@@ -85,16 +85,16 @@ fn a_link_reset_resends_only_the_chunks_in_flight() {
 fn a_reported_gap_is_resent_once() {
     let mut sendings = with_transfer(12);
     let first = send_chunks(&mut sendings);
-    assert_eq!(ack(&mut sendings, first[0].1, Time(1)), Progress::Continues);
+    assert_eq!(ack(&mut sendings, first[0].1, Time(1)), TransferProgress::Continues);
     send_chunks(&mut sendings);
     // The second chunk was lost, so each later chunk triggers the same acknowledgement.
-    assert_eq!(ack(&mut sendings, first[0].1, Time(2)), Progress::Continues);
+    assert_eq!(ack(&mut sendings, first[0].1, Time(2)), TransferProgress::Continues);
     assert_eq!(send_chunks(&mut sendings)[0], first[1]);
     ack(&mut sendings, first[0].1, Time(2));
     assert_eq!(send_chunks(&mut sendings), []);
     // A delayed older acknowledgement does not lower the acknowledged offset.
     ack(&mut sendings, first[1].1, Time(3));
-    assert_eq!(ack(&mut sendings, first[0].1, Time(3)), Progress::Continues);
+    assert_eq!(ack(&mut sendings, first[0].1, Time(3)), TransferProgress::Continues);
     assert_eq!(sendings.in_flight[&FOLLOWER].acked_offset(), first[1].1);
 }
 
@@ -102,9 +102,9 @@ fn a_reported_gap_is_resent_once() {
 fn a_transfer_fails_if_the_follower_loses_its_chunks() {
     let mut sendings = with_transfer(12);
     let first = send_chunks(&mut sendings);
-    assert_eq!(ack(&mut sendings, 0, Time(1)), Progress::Continues, "the first was lost");
+    assert_eq!(ack(&mut sendings, 0, Time(1)), TransferProgress::Continues, "the first was lost");
     ack(&mut sendings, first[0].1, Time(1));
-    assert_eq!(ack(&mut sendings, 0, Time(1)), Progress::Failed);
+    assert_eq!(ack(&mut sendings, 0, Time(1)), TransferProgress::Failed);
     assert!(sendings.is_empty());
 }
 
@@ -113,9 +113,12 @@ fn acknowledgements_of_other_transfers_are_ignored() {
     let mut sendings = with_transfer(1);
     send_chunks(&mut sendings);
     let failed = ChunkAck { transfer: 9, next_offset: 0, failed: true };
-    assert_eq!(sendings.handle_ack(Time(1), FOLLOWER, failed), Progress::Continues);
+    assert_eq!(sendings.handle_ack(Time(1), FOLLOWER, failed), TransferProgress::Continues);
     let more_than_there_is = ChunkAck { transfer: 1, next_offset: u64::MAX, failed: false };
-    assert_eq!(sendings.handle_ack(Time(1), FOLLOWER, more_than_there_is), Progress::Continues);
+    assert_eq!(
+        sendings.handle_ack(Time(1), FOLLOWER, more_than_there_is),
+        TransferProgress::Continues
+    );
     assert!(sendings.contains(GROUP, NodeId(2)));
     assert_eq!(sendings.in_flight[&FOLLOWER].acked_at, Time(0));
 }

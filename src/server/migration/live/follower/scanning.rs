@@ -22,7 +22,7 @@ use crate::live::switch::{CutoverMonitor, TargetPhase};
 use crate::live::topology::{Role, info_field};
 use crate::live::trouble::{LiveError, is_command_denied};
 use crate::live::witnesses::FlushDetector;
-use crate::skipped::{Origin, Reason, Skip};
+use crate::skipped::{Reason, Skip, SkipOrigin};
 
 /// How long to wait for events between `SCAN` steps. A socket's read timeout cannot be zero.
 const EVENT_POLL_TIMEOUT: Duration = Duration::from_micros(1);
@@ -104,7 +104,7 @@ impl Follower<'_> {
             let is_switch = reached > std::mem::replace(&mut latest.last_phase, reached);
             let is_due = round % ROUNDS_PER_FLUSH_CHECK == 0;
             if reached > TargetPhase::Following || is_due {
-                self.read_libraries(&mut scan.fetcher.source, Origin::LaterWrite)?;
+                self.read_libraries(&mut scan.fetcher.source, SkipOrigin::LaterWrite)?;
             }
             let started = self.clock.now();
             if gap.is_none() && !self.job.options.trust_events && (is_switch || is_due) {
@@ -221,7 +221,7 @@ impl Follower<'_> {
             }
         }
         self.status.change_count += changes.key_states.len() as u64;
-        self.apply(changes, fetcher)?;
+        self.apply_changes(changes, fetcher)?;
         Ok(has_barrier)
     }
 
@@ -232,7 +232,7 @@ impl Follower<'_> {
         for database in list_databases(&mut scan.fetcher)? {
             self.read_database(scan, database, pass)?;
         }
-        self.read_libraries(&mut scan.fetcher.source, Origin::Snapshot(self.shard_index))
+        self.read_libraries(&mut scan.fetcher.source, SkipOrigin::Snapshot(self.shard_index))
     }
 
     /// Scans one database. Applies keyspace events between steps, or they would pile up in the source.
@@ -287,7 +287,11 @@ impl Follower<'_> {
         })
     }
 
-    fn read_libraries(&mut self, source: &mut Connection, origin: Origin) -> Result<(), LiveError> {
+    fn read_libraries(
+        &mut self,
+        source: &mut Connection,
+        origin: SkipOrigin,
+    ) -> Result<(), LiveError> {
         let mut libraries = Libraries::default();
         match source.try_call(&["FUNCTION", "LIST", "WITHCODE"])? {
             Reply::Array(all) => {

@@ -1,13 +1,13 @@
 //! Moves one slot among three groups that adopt any later map at any time, while any message may be redelivered.
 
 use super::super::super::legs::SlotMove;
-use super::super::super::state::Verdict;
+use super::super::super::state::HandoverVerdict;
 use super::*;
 
 /// A message that a group has sent, with its recipient.
 enum SentMessage {
     Piece { to: GroupId, epoch: u64, bytes: Vec<u8>, arrival: Index },
-    Verdict { to: usize, handover: SlotMove, verdict: Verdict },
+    Verdict { to: usize, handover: SlotMove, verdict: HandoverVerdict },
 }
 
 struct Model {
@@ -37,12 +37,17 @@ impl Model {
 
     fn adopt(&mut self, at: usize, epoch: usize) {
         let to = self.owners[epoch];
-        let (owned, lost) = if to == at {
+        let (owned_slots, lost_slots) = if to == at {
             (vec![slot_run(0, 0, NO_GROUP)], vec![])
         } else {
             (vec![], vec![slot_run(0, 0, group_id(to))])
         };
-        self.hosts[at].apply(&Order::Adopt { epoch: epoch as u64, created: 1, owned, lost });
+        self.hosts[at].apply(&Order::Adopt {
+            epoch: epoch as u64,
+            created_epoch: 1,
+            owned_slots,
+            lost_slots,
+        });
     }
 
     /// Freezes the slot if it is leaving, exports it, and queries the destination's verdict.
@@ -53,7 +58,7 @@ impl Model {
         let SlotState::Frozen { .. } = giver.state(0) else { return };
         let handover = giver.slots.handover_of(slot(0)).expect("frozen for somebody");
         let taker = &self.hosts[handover.group.0 as usize - 1];
-        let verdict = taker.slots.verdict(slot(0), handover.epoch, &taker.machine);
+        let verdict = taker.slots.handover_verdict(slot(0), handover.epoch, &taker.machine);
         self.messages.push(SentMessage::Verdict { to: at, handover, verdict });
         if let SlotState::Arriving(arrival) = taker.state(0) {
             let mut pieces = giver.machine.export(slot(0)).expect("frozen").all_chunks(arrival.id);
@@ -78,14 +83,14 @@ impl Model {
                 let SlotState::Frozen { log_index: freeze_index } = giver.state(0) else { return };
                 match verdict {
                     _ if giver.slots.handover_of(slot) != Some(of) => {}
-                    Verdict::Taken => {
+                    HandoverVerdict::Taken => {
                         assert!(giver.apply(&Order::Drop { epoch: of.epoch, slot, freeze_index }));
                     }
-                    Verdict::Refused => {
+                    HandoverVerdict::Refused => {
                         self.thaw_count +=
                             u32::from(giver.apply(&Order::Thaw { slot, freeze_index }));
                     }
-                    Verdict::Fetching | Verdict::EpochNotReached => {}
+                    HandoverVerdict::Fetching | HandoverVerdict::EpochNotReached => {}
                 }
             }
         }
