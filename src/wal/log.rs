@@ -244,7 +244,7 @@ impl Log {
             && !is_planted(PlantedBug::NoClosingBatch)
     }
 
-    /// Records a completed write and returns [`Self::durable`]. Writes may complete in any order.
+    /// Records a completed write and returns [`Self::durable_batch`]. Writes may complete in any order.
     ///
     /// # Panics
     /// If no such write is in flight.
@@ -262,7 +262,7 @@ impl Log {
         self.write_window.durable_upto()
     }
 
-    /// Returns the batch for the [`super::EndMark`]: [`Self::durable`] without trailing empty batches, whose loss is
+    /// Returns the batch for the [`super::EndMark`]: [`Self::durable_batch`] without trailing empty batches, whose loss is
     /// harmless.
     pub fn durable_data_batch(&self) -> BatchNumber {
         self.write_window.durable_upto().min(self.last_data_batch)

@@ -44,8 +44,8 @@ pub enum SnapshotError {
     },
 }
 
-/// Makes a snapshot's bytes, part by part: [`Self::header`] once, [`Self::chunk`] any number of times,
-/// [`Self::footer`] once. Every part's length is a multiple of eight.
+/// Encodes a snapshot in parts: [`Self::encoded_header`] once, [`Self::encode_chunk`] any number of times,
+/// [`Self::encode_footer`] once. Every part's length is a multiple of eight.
 #[derive(Clone, Debug)]
 pub struct SnapshotWriter {
     header: Vec<u8>,
@@ -124,7 +124,7 @@ pub fn read_snapshot(bytes: &[u8]) -> Result<(SnapshotHeader, Vec<&[u8]>), Snaps
 
 /// Reads and verifies a snapshot incrementally.
 ///
-/// Call [`Self::feed`] with pieces of any size, and after each call [`Self::chunk`] until it returns `None`. Do not
+/// Call [`Self::feed`] with pieces of any size, and after each call [`Self::next_chunk`] until it returns `None`. Do not
 /// rely on the data until [`Self::finish`] confirms that the snapshot is complete.
 #[derive(Debug, Default)]
 pub struct SnapshotReader {
