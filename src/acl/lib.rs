@@ -1,7 +1,7 @@
 //! Users and their permissions, as Redis defines them.
 //!
 //! ```text
-//!  ACL SETUSER ─▶ Editor ──whole table──▶ shard master ──▶ every core's Guard ──▶ Login of each connection
+//!  ACL SETUSER ─▶ Editor ──whole table──▶ shard master ──▶ every core's Acl ──▶ Login of each connection
 //! ```
 //!
 //! A [`User`] has passwords and selectors; a selector permits commands and keys. [`Users`] is the cluster's table of

@@ -3,9 +3,9 @@
 //! ```text
 //!   n2, formatted anew ──calls──▶ everyone          refused: it is not the n2 that voted
 //!   POST /member/n2 ─────────────▶ any other node
-//!      each group of n2:  the old n2 is out, the new one a learner that is to vote   (committed)
+//!      each group of n2:  the old n2 is out, the new one a learner that is to vote    (committed)
 //!      here:              the new n2 is let in                                        (durable)
-//!      every other node:  is told with the failure detector's next question          (durable)
+//!      every other node:  learns of it from the failure detector's next ping          (durable)
 //!      each group of n2:  it has caught up and votes
 //! ```
 //!
@@ -23,12 +23,12 @@
 //! refused like any other, and must go through the steps above.
 //!
 //! **Safety depends on this order.** A node is accepted only when each group it was in has committed that its old
-//! incarnation is out: `raft::replacement` explains why no quorum can then count both incarnations. A node that was
-//! down meanwhile rejects the new incarnation until it learns of it from a node that accepted it, which implies the
-//! same commits. A replica never sees responses from an incarnation that its membership does not name, regardless of
-//! message order (`reactor`). Nor does a node with an empty disk vote before its groups name it, even for a candidate
-//! that has lost `<data>/peers` and mistakes it for the original node (`raft::Doubt::Blank`). With `--join` it waits
-//! only until a leader has repaired it (`reactor::recovery`).
+//! incarnation is out: `raft::membership::replacement` explains why no quorum can then count both incarnations. A node
+//! that was down meanwhile rejects the new incarnation until it learns of it from a node that accepted it, which
+//! implies the same commits. A replica never sees responses from an incarnation that its membership does not name,
+//! regardless of message order (`reactor`). Nor does a node with an empty disk vote before its groups name it, even for
+//! a candidate that has lost `<data>/peers` and mistakes it for the original node (`raft::Doubt::Blank`). With `--join`
+//! it waits only until a leader has repaired it (`reactor::recovery`).
 
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};

@@ -51,7 +51,7 @@ const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 /// Serves connections until it is dropped.
 pub struct Server {
     cluster: ClusterId,
-    connections: flume::Sender<(TcpStream, ServerContext)>,
+    connections: flume::Sender<(TcpStream, ConnectionContext)>,
     /// Each open connection has a reference to the inbox, so the references count the connections.
     inbox: Arc<Inbox>,
     update_usage: UsageUpdater,
@@ -59,7 +59,7 @@ pub struct Server {
     is_refusing: Cell<bool>,
 }
 
-struct ServerContext {
+struct ConnectionContext {
     cluster: ClusterId,
     address: SocketAddr,
     tls: Option<NodeTls>,
@@ -114,13 +114,13 @@ impl Server {
         _ = stream.set_nodelay(true);
         let (cluster, inbox, update_usage) = (self.cluster, self.inbox.clone(), self.update_usage);
         let visit =
-            ServerContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage };
+            ConnectionContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
 }
 
 /// Serves incoming connections until the channel closes. Returns at once if glommio cannot start.
-fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, ServerContext)>) {
+fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, ConnectionContext)>) {
     let builder =
         LocalExecutorBuilder::new(Placement::Unbound).preempt_timer(TIME_SLICE).io_memory(0);
     match builder.make() {
@@ -136,7 +136,7 @@ fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, ServerContext)>) {
 }
 
 #[expect(unsafe_code, reason = "the runtime takes a socket that others accepted only by number")]
-async fn glommio_task(stream: TcpStream, visit: ServerContext) {
+async fn glommio_task(stream: TcpStream, visit: ConnectionContext) {
     // SAFETY: the descriptor was just given up by its owner, and it is a connected socket.
     let stream = unsafe { glommio::net::TcpStream::from_raw_fd(stream.into_raw_fd()) };
     with_periodic_wake(serve_connection(stream, visit)).await;
@@ -163,8 +163,9 @@ async fn wake_periodically() {
     future::pending::<()>().await;
 }
 
-async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: ServerContext) {
-    let ServerContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage } = &visit;
+async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: ConnectionContext) {
+    let ConnectionContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage } =
+        &visit;
     let opening = with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()));
     let transport = match opening.await {
         Some(Ok(transport)) => transport,

@@ -84,7 +84,7 @@ impl CutFinder {
         Ok(ConsistentCut { time, snapshots, slot_sources })
     }
 
-    /// Asks the source replicas to keep only their newest `images` snapshots. If a request is lost, they expire later.
+    /// Asks the source replicas to keep only their newest `count` snapshots. If a request is lost, they expire later.
     pub(crate) fn retain_pins(&self, host: &mut dyn BackupIo, count: u8) {
         let sources: Vec<_> = self.source_replicas().collect();
         request_all(host, &sources, |_| {

@@ -32,7 +32,7 @@ pub trait BackupIo {
     }
 
     /// Resends `questions` several times a second, even during other requests, until `limit` has passed or this is
-    /// called again. Responses are ignored. Otherwise no consistent cluster state can be found while slow commands run.
+    /// called again. Responses are ignored. With the no-op default, slow commands prevent a consistent cut.
     fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
         let _ = (questions, limit);
     }

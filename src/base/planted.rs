@@ -1,5 +1,5 @@
 //! Chooses a planted bug by its name. Each crate declares its own bugs, so a new one rebuilds only that crate and its
-//! dependents. Raft's are chosen by its configuration instead (`raft::planted`).
+//! dependents. Raft's are chosen by its configuration instead (`raft::types::planted`).
 //!
 //! A test suite that has never failed shows little. With the Cargo feature `planted-bugs` the environment
 //! variable `SUNSTAR_MISTAKE` names one bug, and the whole process has it; the tests must find every one:

@@ -4,13 +4,13 @@
 //! [`asynchronous`] on other runtimes. All three have the same operations.
 //!
 //! The problem: a command must happen exactly once although leaders fail, connections break and replies are lost, and
-//! the caller must learn with certainty the outcome. The model:
+//! the caller must learn the outcome with certainty. The model:
 //!
 //! ```text
 //!  submit(ticket, command)                              completion (ticket, outcome)
 //!        │                                                        ▲
 //!        ▼                                                        │
-//!  ┌ core::Core ───────────────────────────────────────────────────────────┐
+//!  ┌ core::Core ────────────────────────────────────────────────────────────┐
 //!  │ Routing: slot → group      Channel, one per group:                     │
 //!  │                              staged ─seal→ in flight ─reply→ settled   │
 //!  │                              session, sequences, target, back-off      │

@@ -18,7 +18,7 @@ bitflags::bitflags! {
         const NOSCRIPT = 1 << 5;
         /// The command may block until an element is available.
         const BLOCKING = 1 << 6;
-        /// The command is also served while the node is shutting down.
+        /// The command is also served while the node is loading its data or shutting down.
         const LOADING = 1 << 7;
         /// Redis' `stale` flag. It is only listed by `COMMAND`, and has no effect.
         const STALE = 1 << 8;

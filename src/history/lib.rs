@@ -1,9 +1,10 @@
 //! Records the commands that clients ran, and checks that history for linearizability.
 //!
 //! A history holds one [`Record`] for each command of any client: its operation, times and outcome. An answer may
-//! include its *place* (log position). All times come from one clock, and every key was absent before the first. A
-//! correct cluster can only give rise to histories that are *linearizable*: each answered command happened at one
-//! moment between its beginning and its end, and the answers are those of one store executing them in that order.
+//! include its *place* (log position). All times come from one clock, and every key was absent before the first
+//! command. A correct cluster can only give rise to histories that are *linearizable*: each answered command happened
+//! at one moment between its beginning and its end, and the answers are those of one store executing them in that
+//! order.
 //!
 //! ```text
 //!            ┌ order     places are one order, and that extends the order of time     O(n log n)

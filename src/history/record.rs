@@ -113,7 +113,7 @@ pub enum Status {
 pub struct Place {
     /// The group that executed the command.
     pub group: GroupId,
-    /// The log entry, or for a read the applied index.
+    /// The log entry, or for a read without a session the applied index.
     pub index: Index,
     /// The position within the entry, from 0; zero for a read without a session.
     pub position: u32,

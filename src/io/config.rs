@@ -21,7 +21,7 @@ pub struct NodeConfig {
     /// The cluster that the node belongs to; never zero.
     pub cluster: ClusterId,
     /// The bootstrap settings, if this is one of the cluster's initial nodes. With an empty data directory, the node
-    /// determines `cluster`, `groups` and `shard_map` during startup.
+    /// determines `cluster`, `initial_groups` and `shard_map` during startup.
     pub founding: Option<FoundingConfig>,
     /// The lane counts that the cluster may have been bootstrapped with. Used with `founding`.
     pub initial_lanes: InitialLaneCounts,

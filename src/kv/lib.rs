@@ -23,8 +23,7 @@
 //! shared data is copied on write.
 //!
 //! **Slots move** between groups by entries of both groups' logs: `machine/movement` has the calls, and [`SlotExport`]
-//! carries the content. What decides when a slot moves, and brings pieces from one group to the other, is
-//! not here.
+//! carries the content. The host decides when a slot moves, and sends its chunks to the other group.
 //!
 //! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`SizeLimit`] of memory is undone
 //! (`calls/whole`), and so is an atomic batch of which a command fails (`machine/atomic`).

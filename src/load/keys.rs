@@ -105,7 +105,7 @@ fn zipfian(uniform: f64) -> u64 {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "a rank is not negative and below RANKS"
+        reason = "a rank is not negative and below ZIPF_RANKS"
     )]
     let rank = rank as u64;
     rank

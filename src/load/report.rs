@@ -35,7 +35,7 @@ pub struct Report {
     pub protocol: &'static str,
     /// The number of nodes that the cluster reports or, with `resp`, the number of target addresses.
     pub nodes: usize,
-    /// The number of commands that got a reply.
+    /// The number of measured commands that succeeded.
     pub ops: u64,
     /// Commands answered per second, over `duration_s`.
     pub ops_per_s: f64,
@@ -51,9 +51,9 @@ pub struct Report {
     pub errors: u64,
     /// The number of commands that may or may not have been executed.
     pub unknown: u64,
-    /// The number of reads that got a reply.
+    /// The number of measured reads that succeeded.
     pub reads: u64,
-    /// The number of writes that got a reply.
+    /// The number of measured writes that succeeded.
     pub writes: u64,
     /// CPU seconds of this process, user and system, while it was measured.
     pub cpu_s: f64,
@@ -71,7 +71,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether every command was answered.
+    /// Whether every command succeeded.
     pub const fn is_clean(&self) -> bool {
         self.errors == 0 && self.unknown == 0
     }

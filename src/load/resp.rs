@@ -11,14 +11,8 @@
 //! ```text
 //! submit ─▶ link of the slot's server: requests, kept until they are answered ─▶ replies, in order
 //!             ▲                                                │
-//!             └── strays ◀── named another server, not ready, or lost before it was sent
+//!             └── retry queue ◀── redirected, not ready, or lost before it was sent
 //! ```
-//!
-//! Either one server has all slots; or a cluster says who has which (`CLUSTER SLOTS`), and its servers name
-//! each other (`MOVED`). As Redis' clients do, it sends again what certainly did not happen, and reads in
-//! any case. A write whose reply was lost may have happened: it is not sent again.
-//!
-//! Absent on purpose: `ASK`, which our servers never say, and passwords.
 
 mod link;
 pub(super) mod slots;

@@ -14,7 +14,8 @@ pub(crate) struct Limits {
     pub(crate) load_work: usize,
     pub(crate) compile_work: usize,
     pub(crate) memory_max: usize,
-    /// Whether garbage is collected. If so, `memory` limits live data, and twice as much is allowed between collections.
+    /// Whether garbage is collected. If so, `memory_max` limits live data, and twice as much is allowed between
+    /// collections.
     pub(crate) collects_garbage: bool,
     /// Whether `os.clock` exists. An extra global changes the iteration order, so older versions need a separate state.
     pub(crate) has_os_clock: bool,

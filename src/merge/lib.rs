@@ -35,9 +35,9 @@
 //!    certain*: when all frontiers have reached it. That it is committed is not enough: what begins after the
 //!    answer might still come before it, through a lane whose clock is behind.
 //!    Test: `a_write_may_be_answered_when_nothing_can_come_before_it`.
-//! 6. *A read takes its read index on one lane, and waits until all that has the timestamp of the entry there, or a
-//!    lower one, is applied.* Else it would miss what was written through another lane and answered before it began.
-//!    Test: `a_read_waits_for_all_entries_up_to_its_timestamp`.
+//! 6. *A read takes its read index on one lane, and waits until all entries up to the timestamp at that index are
+//!    applied.* Else it would miss what was written through another lane and answered before it began. Test:
+//!    `a_read_waits_for_all_entries_up_to_its_timestamp`.
 //! 7. *A lane without a leader stops the merge, but no lane's commits.* So the backlog is bounded: past the bound all
 //!    lanes reject commands, naming the stalled lane. Else memory would fill until an election succeeds. Test:
 //!    `a_stalled_lane_blocks_the_merge_and_then_admission`.

@@ -12,7 +12,7 @@
 //! iterators and matchers that know nothing of calls. So the meter belongs to the thread, and nobody has to pass it on.
 //!
 //! What is [charged](charge) must follow from the replicated state and the call alone. Work whose amount may differ
-//! between replicas is [paced](tick): it fills slices, and counts towards no limit.
+//! between replicas is [ticked](tick): it fills slices, and counts towards no limit.
 
 mod task;
 

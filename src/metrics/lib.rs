@@ -5,7 +5,7 @@
 //!                                  │                  ▲
 //!                                  └─▶ Monitor (rules) ─▶ Digest ──────────▶ /health
 //!                                                           ▼
-//!                              other nodes' digests ─▶ Survey ─▶ Overview ─▶ the page, ctl health
+//!                              other nodes' digests ─▶ ClusterHealth ─▶ Overview ─▶ the page, ctl health
 //! ```
 //!
 //! Only [`RequestTracker`], [`DialTracker`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules

@@ -13,7 +13,7 @@
 //! | has it in its map and has met it, or this node is the only founder | returns as a member that has lost its disk |
 //! | no longer has it in its map | waits: it was removed |
 //! | has been one of the first nodes since the first start, and has not met it | takes part in that first start, if it may |
-//! | calls, and tells none of these | waits |
+//! | connects, but gives none of these answers | waits |
 //! | is not heard of | founds the cluster if it is the first in the list and may; otherwise waits |
 //!
 //! Nodes that are left over from an earlier cluster call too. If two clusters claim the node, it returns to the one that

@@ -54,7 +54,7 @@ pub struct Settings {
     pub resp_address: Option<String>,
     /// The comma-separated addresses of the Redis listeners that serve every key without redirects.
     pub plain_address: Option<String>,
-    /// Encodes a map for a node that was removed.
+    /// Encodes the map that is sent to a removed node, or in reply to a bootstrap inquiry.
     pub encode_map: fn(&ShardMap) -> Vec<u8>,
 }
 

@@ -71,7 +71,11 @@ impl Change {
             layout: before.layout,
             ranges: former_owners(before, after),
             nodes: ListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
-            groups: ListDiff::from_lists(&before.all_ids(), &after.all_ids(), |group| group.id),
+            groups: ListDiff::from_lists(
+                &before.groups_and_lanes(),
+                &after.groups_and_lanes(),
+                |group| group.id,
+            ),
             old_meta_group: (before.meta != after.meta).then(|| before.meta.clone()),
             drain_diff: before.draining.symmetric_difference(&after.draining).copied().collect(),
             toggled_leaving: before.leaving.symmetric_difference(&after.leaving).copied().collect(),
@@ -121,7 +125,7 @@ impl Change {
             map.nodes = checked_nodes(take(&mut map.nodes)).ok()?;
         }
         if !self.nodes.is_empty() || !self.groups.is_empty() {
-            let mut listed = map.all_ids();
+            let mut listed = map.groups_and_lanes();
             self.groups.restore(&mut listed, |group| group.id)?;
             (map.groups, map.lanes) = checked_groups(listed, &map.nodes).ok()?;
         }

@@ -4,9 +4,9 @@
 //! runs of groups. A group's home core is `group mod smp`, and consecutive numbers fall on all cores
 //! in turn: so each node's leaderships differ by at most one between its cores, whatever `smp` is.
 //!
-//! The followers of the `j`-th group of each run stand `1 + j mod (n - 1)` places further on in the
-//! ring of nodes and just after that. Each place in a run thus gives every node one replica as first
-//! and one as second follower, and when a node fails, its leaderships go to all the others.
+//! The followers of the `j`-th group of each run are the node `1 + j mod (n - 1)` places after the leader in the ring
+//! of nodes, and the next one. Each place in a run thus gives every node one replica as first and one as second
+//! follower, and when a node fails, its leaderships go to all the others.
 
 use std::collections::BTreeSet;
 

@@ -12,7 +12,7 @@
 //! nodes. Every later map is made by the [`Master`], the state of the meta group, which applies one command to the
 //! previous map. Most commands come from an operator. The [`Planner`] changes the [`Layout`] by itself, and the
 //! [`Supervisor`] repairs and balances as the [`Policy`] lets it. Only the supervisor knows sizes and which nodes are
-//! up, so every change passes it before it is logged, and may get an [`MapAmendment`] there.
+//! up, so every change passes it before it is logged, and may get a [`MapAmendment`] there.
 
 mod amendment;
 mod balance;

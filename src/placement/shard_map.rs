@@ -148,14 +148,14 @@ impl ShardMap {
     /// Returns the map's fields; the inverse of [`ShardMap::from_parts`].
     pub fn to_parts(&self) -> MapParts {
         let Self { epoch, nodes, meta, draining, leaving, layout, .. } = self.clone();
-        let groups = self.all_ids();
+        let groups = self.groups_and_lanes();
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
         let (ranges, handovers) = (self.ranges(), self.handovers().cloned().collect());
         MapParts { epoch, nodes, meta, groups, draining, leaving, layout, ranges, handovers }
     }
 
     /// The groups that may own slots, and all lanes; ascending.
-    pub(super) fn all_ids(&self) -> Vec<GroupInfo> {
+    pub(super) fn groups_and_lanes(&self) -> Vec<GroupInfo> {
         self.groups.iter().chain(&self.lanes).cloned().collect()
     }
 

@@ -6,7 +6,7 @@
 //! ```text
 //!  other threads, tokio        one core
 //!                           ╎  Server ─┐            ┌─▶ Storage           one log for all groups
-//!         Handle ───────────╎─▶ Server ─┼─▶ Host ────┼─▶ Transport         one connection for all groups
+//!         Handle ───────────╎▶ Server ─┼─▶ Host ────┼─▶ Transport         one connection for all groups
 //!                           ╎  Server ─┘            ├─▶ FailureDetector   so that idle groups send nothing
 //!                           ╎  one for each group   └─▶ Clock
 //! ```

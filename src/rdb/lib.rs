@@ -41,7 +41,7 @@ pub use writer::{CollectionWriter, Writer};
 /// The RDB version of Redis 7.4.
 pub const REDIS_7_4: u16 = 12;
 
-/// The RDB version of Redis 8.8: the newest Redis version whose types are all supported.
+/// The RDB version of Redis 8.8: the newest Redis version whose types are all known.
 pub const REDIS_8_8: u16 = 14;
 
 /// The RDB version of Valkey 9. It extends version 11, and gives the codes that Redis added later other meanings.

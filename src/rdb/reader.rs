@@ -86,7 +86,8 @@ impl<R: Read> Reader<R> {
         self.is_aof_base
     }
 
-    /// Returns the initial database of the replication stream that follows. Only a replica's stream may omit `SELECT`.
+    /// Returns the initial database of the replication stream that follows. Only a replica's stream may start without
+    /// `SELECT`.
     pub const fn stream_database(&self) -> u64 {
         self.stream_database
     }

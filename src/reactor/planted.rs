@@ -35,7 +35,7 @@ sunstar_base::planted_bugs! {
     UsersAnsweredEarly,
     /// A node that reaches no majority trusts its user table.
     UsersTrustedAlone,
-    /// A node is not ready while a group without slots lacks a leader.
+    /// A node reports that it is not ready while a group without slots lacks a leader.
     IdleGroupBlocksReadiness,
     /// A new leader takes log time from its own wall clock.
     StampsWallClock,

@@ -19,10 +19,10 @@ use crate::tracking::{Barriers, Tracker};
 /// One core's gateway for Redis clients.
 ///
 /// Call order:
-/// - **Events**: `connected`, `received`, `input_ended`, `unsent`, `written`, `closed` for clients; `core_*` for the
-///   connections that the gateway asked for; `on_message` for the node's other cores; `tick`; `begin_turn`;
-///   `update_view` when the view of the cluster changed; `on_keys_changed` after the replies of a reactor turn, and
-///   `end_turn` after every core has done so.
+/// - **Events**: `on_connect`, `on_input`, `input_ended`, `set_unsent_bytes`, `on_reply_written`, `on_close` for
+///   clients; `on_native_*` for the connections that the gateway asked for; `on_message` for the node's other cores;
+///   `tick`; `begin_turn`; `update_view` when the view of the cluster changed; `on_keys_changed` after the replies of a
+///   reactor turn, and `end_turn` after every core has done so.
 /// - **Outputs**, after any of these: `poll` until `None`. Then wait for events, until `deadline` at most.
 #[derive(Debug)]
 pub struct Gateway {

@@ -1,7 +1,7 @@
 //! How a gateway's commands reach the reactors: the local transport within its node, and TCP to the others.
 //!
 //! ```text
-//!              ┌─ this node ───  lend_frames ──▶ reactor ──▶ local_replies ─┐
+//!              ┌─ this node ─── visit_frames ──▶ reactor ──▶ local_replies ─┐
 //! client core ─┤                                                            ├─▶ client core
 //!              └─ another node ─ Forward ──────▶ socket ───▶ received ──────┘
 //! ```
@@ -17,7 +17,7 @@ use crate::context::Output;
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 
-/// The local connection that client tracking reads on to await invalidations. No other connection ID is this high.
+/// The local connection for the reads with which client tracking awaits invalidations. No other ID is this high.
 const BARRIER_CONNECTION: ConnectionId = ConnectionId(LOCAL_BIT | (LOCAL_BIT >> 1));
 
 /// One core's gateway, with the links over which its client core reaches the nodes. `S` names a socket.

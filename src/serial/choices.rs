@@ -10,7 +10,7 @@
 
 use crate::schedule::{Obstacle, Role, Schedule};
 
-/// Finds the transactions that the search may try next. Its buffers are reused, so a call need not reset them all.
+/// Finds the transactions that the search may try next. Its buffers are reused between calls.
 #[derive(Default)]
 pub(crate) struct CandidateFinder {
     /// The number of the current candidate search. Marks with a lower number are stale, and need no clearing.

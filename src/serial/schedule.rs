@@ -100,7 +100,8 @@ impl<'a> Schedule<'a> {
                     self.accesses.is_unique_state(key, state)
                         && self.pending_readers[to_index(state)] > own
                 }
-                // No read contains this uncommitted append, so all readers of the list must be placed before it.
+                // The append is not known to have committed, so no read contains it, and all readers of the list must
+                // precede it.
                 Effect::Append { .. } if !self.accesses.is_committed[transaction] => {
                     self.pending_readers[self.accesses.history.keys[key].nil_id] > 0
                 }

@@ -10,8 +10,8 @@
 //! | `backup`, `migration` | data out and in: `ctl backup`, `ctl restore`, `export`, `import` |
 //! | `inspect`, `ctl`, `dev` | the subcommands of these names |
 //!
-//! Each folder imports only from the folders listed before it. `cli`, `remote`, `backup`, `migration` and `ctl` are
-//! crates, which compile in parallel with `io`.
+//! Each folder imports only from the folders listed before it. `cli` (in `src/cli`), `remote`, `backup`, `migration`
+//! and `ctl` are crates, which compile in parallel with `io`.
 //!
 //! Exit codes: 0 success; 1 the command failed or was rejected, a benchmark had errors, an inspection found damage, or
 //! the cluster is not healthy; 2 the command line or the configuration is invalid; 3 no node responds, or the command

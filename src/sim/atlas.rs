@@ -6,10 +6,10 @@
 //! restricted here.
 //!
 //! ```text
-//!             harmed                    certain, and a start would be
-//!   sound ──────────────▶ harmed ──────────────────────────────────────▶ sound
-//!     │                     │ a start is refused by name
-//!     │ the disk is lost    ▼                       every group counts it again
+//!             damaged                   intact, also after a restart
+//!   sound ─────────────▶ corrupted ────────────────────────────────────▶ sound
+//!     │                     │ the node refuses to start
+//!     │ the disk is lost    ▼                       it votes in its groups again
 //!     └──────────────────▶ lost ───────────────────────────────────────▶ sound
 //! ```
 //!

@@ -30,7 +30,7 @@ faults! {
     Crash = "crash",
     /// All processes die at once.
     CrashAll = "crash-all",
-    /// A machine loses power, and with it all data that was not durable.
+    /// A machine loses power. Any data that was not durable may be lost.
     PowerLoss = "power-loss",
     /// All machines lose their power at once.
     PowerLossAll = "power-loss-all",

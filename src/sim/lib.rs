@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   clients (client::core::Core) ◀──bytes──▶ network ◀──▶ process ─ cores ─ reactors
-//!                                            ways cut       │  what `io` does, turn by turn
+//!                                            links cut      │  what `io` does, turn by turn
 //!                                            packets late   ▼
 //!                                                         disk · clock
 //! ```

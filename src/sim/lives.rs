@@ -6,7 +6,7 @@
 //!
 //! Each episode harms at most a minority of every group that has keys. So a life demands that:
 //!
-//! - no acknowledged write is lost, and no client is answered by another cluster or by a group that began again
+//! - no acknowledged write is lost, and no client is answered by another cluster or by a group that restarted empty
 //!   (`clients`);
 //! - no member stops, and after each episode every member is ready, has caught up and serves all keys (`health`).
 //!

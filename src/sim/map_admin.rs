@@ -1,8 +1,8 @@
 //! A simulated operator who changes the shard map during a run: adds and removes groups and nodes, and moves slots.
 //!
 //! ```text
-//!   fault ──▶ task ────asked of any node, again and again──▶ answered: done, or refused for good
-//!                ▲                                                │
+//!   fault ──▶ task ────asked of any node, again and again──▶ answered: done, or permanently rejected
+//!                ▲                                                                            │
 //!                └── a drained node is undrained or removed, a group that left is forgotten ──┘
 //! ```
 //! A request is retried until it is answered, although an unanswered attempt may have succeeded. After the faults stop,
@@ -313,7 +313,7 @@ impl World {
         self.nodes.get_mut(&id).expect("a node of the cluster").retire(&mut self.env);
     }
 
-    /// Starts an added node with the first map that lists it.
+    /// Starts an added node with the newest map, once that map lists it.
     fn start_added_node(&mut self, number: u64, id: NodeId) {
         let map = ShardMap::clone(&self.env.map);
         let removed = self.node_mut(id).membership == Membership::Retired;

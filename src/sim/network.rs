@@ -12,7 +12,7 @@
 //! - A connection that *breaks* loses packets in flight, and both ends are notified.
 //! - A host without power is silent; a host without a process resets the connection.
 //!
-//! With `lossy_links`, unlike on real sockets, single batches of peer messages are lost, duplicated or reordered.
+//! With `Spec::lossy_links`, unlike on real sockets, single batches of peer messages are lost, duplicated or reordered.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -21,7 +21,7 @@ use super::workload::Workload;
 pub(super) struct Plan {
     pub(super) shape: Spec,
     pub(super) workload: Workload,
-    /// The Redis clients' workload. It has no clients unless `gateways` is set.
+    /// The Redis clients' workload. It has no clients unless `gateway_config` is set.
     pub(super) redis_load: Workload,
     pub(super) gateway_config: Option<GatewayConfig>,
     /// The native clients' options. Each client gets its own seed.

@@ -1,7 +1,7 @@
 //! Disks that are lost or unmounted in a cluster with automatic repair.
 //!
 //! ```text
-//!   sound ──▶ blank disk ──the shard master's chores──▶ groups put the old one out ──▶ let in ──▶ votes
+//!   sound ──▶ blank disk ──the shard master's tasks──▶ groups drop the old one ──▶ readmitted ──▶ votes
 //!                 ╰────────── at any step: another blank disk, or the old volume again ──────────╯
 //! ```
 //!

@@ -1,7 +1,7 @@
 //! The workload of the simulated clients: their keys, commands and rates.
 //!
-//! A run has a few keys, some of them hot, in four families, so that each command there is meets every
-//! value it can meet and every answer it can get:
+//! A run has a few keys, some of them hot, in four families, so that every command runs on every kind of value and gets
+//! every possible answer:
 //!
 //! | family | commands besides get | what it shows |
 //! |---|---|---|

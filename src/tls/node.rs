@@ -66,7 +66,7 @@ pub struct NodeTls {
     pub connector: ClientTls,
     /// The earliest expiry among the node's certificates and its peer certificate's CAs, in Unix seconds.
     pub expires_at: u64,
-    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`. If so, peers' may be too.
+    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`, which it then allows in peers.
     pub nonstandard_cert: bool,
     /// Whether the peer certificate names this node's addresses. Can be false only for a single node.
     pub covers_node_addresses: bool,

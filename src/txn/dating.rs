@@ -39,7 +39,7 @@ pub struct StepParams {
     pub ticket: u64,
     /// The transaction is the command of a blocked client for which a key is reserved.
     pub is_woken: bool,
-    /// Whether several clients' calls share the transaction. No call may then use a key that an earlier call pushed to
+    /// Whether several clients' calls share the transaction. No call may then use a key that an earlier call has filled
     /// for a blocked client.
     pub is_shared: bool,
     /// The proposed timestamp in Unix milliseconds, or 0 if the coordinator knows no group's clock.

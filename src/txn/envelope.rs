@@ -109,7 +109,7 @@ pub enum StepCall<'a> {
         call: CallArgs<'a>,
     },
     /// [`Step::Hold`]: prepares the given requests, each encoded as an argument.
-    Stage(StepHeader, &'a [u8], SlotExtent),
+    Hold(StepHeader, &'a [u8], SlotExtent),
     /// [`Step::Ask`]: reads keys for a trial run at the gateway.
     TrialRead(StepHeader, &'a [u8], SlotExtent),
     /// [`Step::Prepare`]: locks and validates the keys of a trial run at the gateway.
@@ -272,7 +272,7 @@ impl<'a> StepCall<'a> {
     pub const fn header(&self) -> Option<&StepHeader> {
         match self {
             Self::Try { header, .. }
-            | Self::Stage(header, ..)
+            | Self::Hold(header, ..)
             | Self::Prepare(header, ..)
             | Self::Commit { header, .. } => Some(header),
             _ => None,
@@ -302,7 +302,7 @@ impl<'a> StepCall<'a> {
                 Self::Try { header, locks_primary, votes, delegates: &[], call }
             }
             (Step::Hold, [requests, last @ ..]) if last.len() <= 1 => {
-                Self::Stage(header, requests, SlotExtent::read(last))
+                Self::Hold(header, requests, SlotExtent::read(last))
             }
             (Step::Ask, [body, last @ ..]) => Self::TrialRead(header, body, SlotExtent::read(last)),
             (Step::Prepare, [body, last @ ..]) => {

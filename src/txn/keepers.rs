@@ -22,7 +22,7 @@ impl Keepers {
     /// The most slots of a transaction that prepares per group. Larger ones prepare per slot, to keep each step short.
     pub(crate) const SLOTS_MAX: usize = 2_048;
 
-    /// Creates a mapping that contains only the `primary` slot, which belongs to `group`.
+    /// Creates a mapping that contains only `primary_slot`, which belongs to `group`.
     pub fn new(primary_slot: Slot, group: u32) -> Self {
         Self {
             primary_slot,

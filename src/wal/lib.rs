@@ -8,7 +8,7 @@
 //!
 //! # The model
 //! ```text
-//! segment 7 (order 12)                       segment 2 (order 13)
+//! segment 7 (sequence 12)                    segment 2 (sequence 13)
 //! ┌────────┬──────────┬─────┬─────┬───────┐  ┌────────┬──────────┬─────┬── ─ ─
 //! │ header │ preamble │ 801 │ 802 │ unused│  │ header │ preamble │ 804 │ ...
 //! │  salt  │ = b. 800 │     │     │       │  │  salt  │ = b. 803 │     │
@@ -17,7 +17,8 @@
 //! ```
 //! - A *batch* holds the records of one turn: entries, hard states, log resets. Batches are numbered from 1 over the
 //!   log's whole life, and each carries the checksum of the header before it (the chain), the number up to which all
-//!   batches were durable when it was made (`durable_upto`), and the number of the oldest batch still wanted (`start`).
+//!   batches were durable when it was made (`durable_upto`), and the number of the oldest batch still needed
+//!   (`log_start`).
 //! - A *segment* is a preallocated file. It begins with a header and a preamble: a batch that repeats the hard state of
 //!   every group, so that every older segment can be released as soon as its entries are covered by snapshots. Segments
 //!   are released oldest first, and reused.
@@ -34,8 +35,8 @@
 //!   what is repaired is written at the head, like anything else.
 //!
 //! A stale batch is never taken for a new one: one of a recycled segment has another salt; one that an earlier process
-//! left behind its own unfinished write chains to a batch that no longer exists, and its `run` is lower than that of
-//! the batches before it.
+//! left behind its own unfinished write chains to a batch that no longer exists, and its `process_run` is lower than
+//! that of the batches before it.
 //!
 //! The byte tables are in `schema/log.md`, `schema/snapshot.md`, `schema/superblock.md` and
 //! `schema/map-file.md`.

@@ -212,7 +212,7 @@ impl Log {
         let mut staged = std::mem::take(&mut self.staged_records);
         self.index_batch(&staged[..count], length);
         let number = self.issue_batch(Vec::with_capacity(length), &staged[..count], writes);
-        // Reads rely on the extent recorded in the ledger, so the write must match it.
+        // Reads rely on the extent recorded in the segment index, so the write must match it.
         let written = writes.last().map(|write| write.bytes.len());
         assert_eq!(written, Some(length), "batch {number} differs from its extent");
         self.last_data_batch = number;
@@ -464,7 +464,7 @@ impl Log {
         true
     }
 
-    /// Adds the next batch, which contains `records` and occupies `bytes`, to the ledger.
+    /// Adds the next batch, which contains `records` and occupies `bytes`, to the segment index.
     fn index_batch(&mut self, records: &[GroupRecord], bytes: usize) {
         let number = self.write_window.last_issued().next();
         let offset = self.write_head.expect("room was made").offset;

@@ -243,7 +243,7 @@ impl Recovery {
     /// If the file's length is not a segment's.
     ///
     /// # Panics
-    /// If its head was not inspected, or a segment of a higher order was fed before.
+    /// If the segment's header was not inspected, or a segment with a higher sequence number was fed before.
     pub fn feed_segment(&mut self, segment: SegmentId, bytes: &[u8]) -> Result<(), LogError> {
         let (found, expected) = (bytes.len() as u64, self.config.segment_bytes);
         if found != expected {

@@ -124,8 +124,8 @@ pub(super) fn segment_salt(seed: u64, order: u64, run: u32) -> u64 {
     mix_bits(mix_bits(seed ^ mix_bits(order)) ^ u64::from(run))
 }
 
-/// Inverts `salt`: returns the segment's sequence number, or `None` for an invalid salt. Without the seed, one guess in
-/// 2^32 yields a valid salt.
+/// Inverts `segment_salt`: returns the segment's sequence number, or `None` for an invalid salt. Without the seed, one
+/// guess in 2^32 yields a valid salt.
 pub(super) fn sequence_from_salt(seed: u64, salt: u64, run: u32) -> Option<u64> {
     let order = unmix_bits(unmix_bits(unmix_bits(salt) ^ u64::from(run)) ^ seed);
     (order < SEQUENCE_MAX).then_some(order)

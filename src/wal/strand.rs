@@ -226,7 +226,7 @@ impl BatchChain {
         Ok(())
     }
 
-    /// Records the batches up to `last` as lost. Their contents are unknown, so every group is affected.
+    /// Records the batches up to `last_batch` as lost. Their contents are unknown, so every group is affected.
     pub(super) fn mark_batches_lost(&mut self, segment: SegmentId, offset: u64, last_batch: u64) {
         let (first_batch, last_batch) = (self.last_batch.next(), BatchNumber(last_batch));
         self.damage.push(Damage { segment, offset, first_batch, last_batch, entries: None });

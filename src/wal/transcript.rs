@@ -1,7 +1,7 @@
 //! Builds a new log from recovered groups, to change the number of cores or the segment size.
 //!
 //! ```text
-//!   Recovered::groups of any logs ──▶ LogBuilder ──▶ create, write, write, … ──▶ Recovered::groups
+//!   RecoveredLog::groups of any logs ──▶ LogBuilder ──▶ create, write, write, … ──▶ RecoveredLog::groups
 //! ```
 //! The new log has everything that the old ones have of the groups given to it, whether snapshots cover it or not:
 //! recovery yields the same state from both. Resets are written as *repeated* resets, as in a preamble, because a

@@ -16,8 +16,8 @@ pub struct Options {
     pub request_timeout: Micros,
     /// How long a connection may take to be established, handshake included.
     pub connect_timeout: Micros,
-    /// The back-off after the first rejection without a leader hint. It doubles up to `backoff_max`, and each actual
-    /// pause is a random 50 to 100 % of it.
+    /// The base back-off for rejections without a leader hint. It doubles with each one up to `backoff_max`, and each
+    /// actual pause is a random 50 to 100 % of it.
     pub backoff_min: Micros,
     /// The longest pause between attempts.
     pub backoff_max: Micros,

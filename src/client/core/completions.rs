@@ -35,11 +35,11 @@ pub(super) struct Internal {
 #[derive(Debug)]
 struct Entry {
     ticket: u64,
-    /// The outcome, with an empty `Applied::value`; `value` locates the bytes.
+    /// The outcome, with an empty `Applied::value`; `range` locates the bytes.
     outcome: Outcome<'static>,
     evidence: Evidence,
     range: Range<usize>,
-    /// Whether `value` refers to the next queued buffer instead of the previous row's buffer.
+    /// Whether `range` refers to the next queued buffer instead of the previous row's buffer.
     starts_buffer: bool,
     /// Whether the value was fetched in chunks and has its buffer to itself.
     chunked: bool,

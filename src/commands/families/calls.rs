@@ -1,7 +1,7 @@
 //! The internal calls that gateways and scripts send to groups (`schema/values.md`). Clients' commands of the same
 //! names have other rows, and permissions are checked against those.
 //!
-//! `PUBLISH` counts as a write, because only an entry can have events. `BLOCK` has no row, so that no call can
+//! `PUBLISH` counts as a write, because only a log entry can emit events. `BLOCK` has no row, so that no call can
 //! contain it.
 
 use super::prelude::*;

@@ -64,7 +64,7 @@ pub(super) const fn counted_keys(position: i32, access: Access) -> KeySpec {
     keys_by_search(Search::Counted, position, access)
 }
 
-/// Returns the keys that `search` finds from `position` on.
+/// Specifies the keys that `search` finds from `position` on.
 pub(super) const fn keys_by_search(search: Search, position: i32, access: Access) -> KeySpec {
     KeySpec { search, ..KeySpec::range(position, position, access) }
 }

@@ -1,7 +1,7 @@
 //! A compact text notation for test histories.
 //!
-//! `client begin..end command key [value] -> answer @index.position`: the answer is `ok`, `ok N`,
-//! `ok "value"`, another status, `unknown` or `rejected`. One record a line; group 1, unless the place names another, as in `@g2:5.0`;
+//! `client begin..end command key [value] -> answer @index.position`: the answer is `ok`, `ok N`, `ok value`, another
+//! status, `unknown` or `rejected`. One record a line; group 1, unless the place names another, as in `@g2:5.0`;
 //! without a place it is not known.
 
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};

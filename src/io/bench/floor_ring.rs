@@ -130,7 +130,7 @@ impl BaselineRing {
     /// If the ring or the disk fails.
     ///
     /// # Panics
-    /// Unless there is one mailbox per socket; if there is a record, but no log or no room for another write.
+    /// If `mailboxes` is not one per socket, or if `record` is given without a log or at the limit of writes in flight.
     pub fn poll(
         &mut self,
         mailboxes: &mut [SocketBuffers],
@@ -206,7 +206,7 @@ impl BaselineRing {
     #[expect(unsafe_code, reason = "the kernel is given the addresses of what it sends and writes")]
     fn push(&mut self, entry: squeue::Entry, kind: u64, number: usize) -> io::Result<()> {
         let entry = entry.user_data(number as u64 * OP_KINDS + kind);
-        // SAFETY: an entry points into `sending` or a write slot. Neither is touched until its completion is
+        // SAFETY: an entry points into a `send_buffer` or a write slot. Neither is touched until its completion is
         // taken, and `drop` waits for that.
         while unsafe { self.ring.submission().push(&entry) }.is_err() {
             self.enter(0, None)?;

@@ -1,7 +1,7 @@
 //! Locates the cores' directories, and distinguishes the active layout from stale ones.
 //!
 //! ```text
-//! <data>/core-<c>/            layout 0, made at the first start
+//! <data>/core-<c>/             layout 0, made at the first start
 //! <data>/layout-<n>/core-<c>/  layout n, written when the number of cores changed (`rehoming`)
 //! <data>/*.old                 a former layout that is being removed
 //! ```

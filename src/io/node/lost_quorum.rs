@@ -40,7 +40,7 @@ impl From<DataDirError> for RecoverQuorumError {
 
 /// A stopped node's data directory, locked so that the node cannot be started.
 pub struct OfflineNode {
-    /// The node's settings, with the core count overridden by the data directory's.
+    /// The node's settings, with the data directory's core count, segment size and, if newer, shard map.
     config: NodeConfig,
     data_dir: DataDir,
     clock: Clock,

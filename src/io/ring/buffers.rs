@@ -2,14 +2,14 @@
 //!
 //! | buffer | per connection | per core | when exceeded |
 //! |---|---|---|---|
-//! | clients: partial frames | 4 MiB | a quarter of `--memory` by the number of cores, but 32 MiB at least | the client that holds most is closed |
+//! | clients: partial frames | 4 MiB | a quarter of `--memory` divided by the number of cores, but 32 MiB at least | the client that holds most is closed |
 //! | clients: unsent replies | 16 MiB; not read past 1 MiB | the same, together | the same |
 //! | clients of Redis: commands in flight or queued, unsent replies | one pipelined batch; execution pauses past 1 MiB | the same, together | the same |
 //! | clients of Redis: long commands and replies, pipelines that are read ahead | `client-query-buffer-limit` | counted by the gateway: half of `--memory` for all cores | the command is refused, or the pipeline's client is closed |
 //! | links to other nodes' cores: unsent data | 64 MiB | 256 MiB | what is over a link's share is dropped: Raft sends it again |
 //! | links that are connecting | 1 MiB, or one frame | | dropped |
 //! | links from other nodes' cores: partial frames | 16 MiB | | |
-//! | frames for another core of this node | 64 MiB by the number of cores, 4 MiB at least | | `Overloaded` |
+//! | frames for another core of this node | 64 MiB divided by the number of cores, 4 MiB at least | | `Overloaded` |
 //!
 //! Closing a connection costs its client time and nothing else: it reconnects, and its sessions record which commands
 //! were executed. The connection that holds most is chosen, so that many small ones do not displace each other, and a

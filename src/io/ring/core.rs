@@ -106,7 +106,7 @@ pub(crate) struct CoreParts {
 }
 
 impl Core {
-    /// Creates a core. Fails if a descriptor or a thread cannot be created.
+    /// Creates a core from its recovered parts.
     ///
     /// # Errors
     /// If the system refuses a descriptor or a thread.

@@ -4,7 +4,7 @@
 //!   ┌─▶ submit sends, log writes and wake-ups, and wait                     waiting.rs
 //!   │   take received bytes, durable writes, cross-core messages, the tick  turn.rs, receiving.rs
 //!   │   reactor.step × n, reactor.finish_turn
-//!   └── queue its effects                                                    sending.rs
+//!   └── queue its effects                                                   sending.rs
 //! ```
 //!
 //! The thread waits in one place only, and never while it has work. Connections are plain state in a table

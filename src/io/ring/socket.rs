@@ -370,7 +370,7 @@ impl Socket {
         if self.unsent_bytes > RING_SEND_MAX { self.flush() } else { Ok(()) }
     }
 
-    /// Sends `bytes`, and records a receipt once the kernel has accepted all of them.
+    /// Sends `bytes`, and tracks the send: `take_completed_sends` counts it once the kernel has accepted all of them.
     pub(super) fn send_with_receipt(&mut self, bytes: Vec<u8>) -> io::Result<()> {
         self.send(bytes)?;
         self.tracked_send_ends

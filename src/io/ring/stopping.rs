@@ -3,7 +3,7 @@
 //! ```text
 //!   serves ──SIGTERM──▶ hands over ──▶ redirects ────▶ answers ──all cores are drained──▶ ends
 //!   listeners  open          open         closed        closed
-//!   clients    heard         heard        heard         not heard
+//!   clients    read          read         read          not read
 //! ```
 //!
 //! While it redirects, clients are served as by any node that leads nothing. Redis clients without cluster support are

@@ -26,7 +26,7 @@ struct HandlerState {
     previous_actions: [libc::sigaction; SIGNALS.len()],
 }
 
-/// Installs handlers that call `report_crash` on the thread that gets a fatal signal, which then terminates the process as usual.
+/// Installs handlers that call `report_crash` on the crashing thread. The signal then ends the process as usual.
 pub(crate) fn on_fatal_signal(report_crash: fn(c_int)) {
     let install = |signal| {
         // SAFETY: zeros are a valid `sigaction`, both structs outlive the call, and `handle` has the signature that

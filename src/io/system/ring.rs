@@ -53,8 +53,8 @@ impl Ring {
         }
     }
 
-    /// Registers a one-shot watch on a descriptor. To drop the descriptor before that fires, [`cancel`](Self::cancel)
-    /// the watch and then [`close`](Self::close) it.
+    /// Watches a descriptor: once, except with `Interest::Receive`. To drop the descriptor before the watch completes,
+    /// call [`cancel`](Self::cancel) and then [`close`](Self::close).
     pub(crate) fn watch(&mut self, tag: u64, what: impl AsFd, interest: Interest) {
         match self {
             Self::Uring(ring) => ring.watch(tag, what, interest),

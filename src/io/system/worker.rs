@@ -27,7 +27,7 @@ impl CancelFlag {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Sleeps for `span`, or until the flag is raised.
+    /// Sleeps for the given time, or until the flag is raised.
     #[expect(clippy::disallowed_methods, reason = "it leaves the disk to others")]
     pub(crate) fn sleep(&self, Micros(mut left): Micros) {
         while left > 0 && !self.is_raised() {

@@ -16,7 +16,8 @@ use crate::planted::{PlantedBug, is_planted};
 /// Replies up to this many bytes are cached regardless of the memory limit. A session's replies are bounded anyway.
 const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
 
-/// A call uploaded in chunks may use this multiple of its size in memory, as a cross-group transaction copies it.
+/// The memory need of a call uploaded in chunks counts as known up to this multiple of its size, because a cross-group
+/// transaction copies its data that often.
 const COPY_FACTOR: u64 = 5;
 
 /// The limit on the state's size during one log entry. A command that does not grow the state always runs.

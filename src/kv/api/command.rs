@@ -151,8 +151,8 @@ pub enum Status {
     NotFound = 1,
     /// Compare, compare-and-set: the key holds something else; nothing was written.
     CompareFailed = 2,
-    /// The group does not serve the key's slot; nothing was done. The session caches this result, so a late duplicate
-    /// is not executed even if the slot migrates back.
+    /// The group does not serve the key's slot, or the key is locked; nothing was done. The session caches this result,
+    /// so a late duplicate is not executed even if the slot migrates back.
     WrongSlot = 3,
     /// Increment: the value is not a decimal 64-bit integer.
     NotANumber = 4,
@@ -216,13 +216,14 @@ pub struct Answer {
     /// The command's outcome.
     pub status: Status,
     /// The numeric result: the new length for an append, the new value for an increment, 1 for a delete of an existing
-    /// key, and the packed keyspace hits and misses for a Redis call's first execution. Otherwise 0.
+    /// key, and the packed keyspace hits and misses for a Redis call's first execution. `WrongSlot` has 1 if its cause
+    /// is a lock, and `WindowExceeded` marks a missing script source here. Otherwise 0.
     pub number: i64,
     /// The log position of the command's first execution, or its current position if it was never executed.
     pub logged_at: Position,
     /// Whether the command is a duplicate, answered from the session's cached results.
     pub duplicate: bool,
-    /// A call's reply, in RESP3; `None` unless the status is `Ok`.
+    /// A call's reply in RESP3 if the status is `Ok`, or the locks to wait for after a lock conflict; otherwise `None`.
     pub reply: Option<ReplyBytes>,
 }
 

@@ -52,7 +52,7 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) log_origin: LogOrigin,
     pub(crate) limits: &'a Limits,
     pub(crate) budget: Budget,
-    /// The call's memory use outside the tables, the journal and `remote`, in bytes (see `memory`).
+    /// The call's memory use outside the tables, the journal and `remote_calls`, in bytes (see `memory`).
     pub(crate) working_bytes: usize,
     /// Whether a command of the call stores client data, which bars the call from the memory reserve.
     pub(crate) adds_data: bool,

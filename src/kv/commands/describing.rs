@@ -80,7 +80,7 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
         }
         Envelope::SharedCalls(calls) => return describe_each(calls.iter().copied(), depth),
         Envelope::Step(StepCall::Try { call, .. }) => inner(call),
-        Envelope::Step(StepCall::Stage(_, requests, _)) => describe_all(requests),
+        Envelope::Step(StepCall::Hold(_, requests, _)) => describe_all(requests),
         Envelope::Step(
             StepCall::Prepare(header, body, _) | StepCall::Commit { header, body, .. },
         ) => {

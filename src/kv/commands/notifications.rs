@@ -109,7 +109,7 @@ fn record_events(
             ByHandler => named.iter().for_each(|&label| add(label, touch)),
             Transfer(first, second) => add(if position == 0 { first } else { second }, touch),
             Silent | Append(..) | StoreTtl(_) | ByOptions(_) => {
-                unreachable!("`observe` has resolved {event:?}")
+                unreachable!("`run_recording_events` has resolved {event:?}")
             }
         }
         if touch.is_removed {

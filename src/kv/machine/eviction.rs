@@ -109,7 +109,8 @@ impl Machine {
         !self.tables().has_locks() || is_unlocked(self.tables(), at(), key, LockMode::Exclusive)
     }
 
-    /// Removes the keys of a [`Victims::encoded_keys`] in a log entry, except keys that have changed, are locked or are migrating.
+    /// Removes the keys in [`Victims::encoded_keys`] in a log entry, except keys that have changed, are locked or are
+    /// migrating.
     pub fn evict(&mut self, mut list: &[u8]) {
         let tables = self.tables_mut();
         while let Some(victim) = take_victim(&mut list) {

@@ -57,8 +57,9 @@ const ORDINAL_BITS: u32 = 16;
 /// [`begin_import`](Self::begin_import), [`import_chunk`](Self::import_chunk),
 /// [`restart_import`](Self::restart_import), [`serve_slot`](Self::serve_slot), [`freeze_slot`](Self::freeze_slot),
 /// [`thaw_slot`](Self::thaw_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
-/// [`free_dropped_keys`](Self::free_dropped_keys), and, to learn which keys change, [`track_changes`](Self::track_changes),
-/// [`take_changes`](Self::take_changes) and [`stop_tracking_changes`](Self::stop_tracking_changes). Everything else is a query.
+/// [`free_dropped_keys`](Self::free_dropped_keys), and, to learn which keys change,
+/// [`track_changes`](Self::track_changes), [`take_changes`](Self::take_changes) and
+/// [`stop_tracking_changes`](Self::stop_tracking_changes). Methods that take `&self` are queries.
 ///
 /// While it [is suspended](Self::is_suspended), it takes no entry and answers no question about keys or sessions.
 pub struct Machine {

@@ -105,7 +105,7 @@ impl View {
 }
 
 impl GarbageQueue {
-    /// Queues an image's pages to be freed, unless something else still refers to them.
+    /// Queues a backup view's pages to be freed, unless something else still refers to them.
     pub fn add_backup_view(&mut self, image: View) {
         self.reclaimer.add_pages(image.pages);
     }

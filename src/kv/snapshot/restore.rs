@@ -330,9 +330,9 @@ impl Restorer {
         let index = Index(reader.u64()?);
         let position = u32::from_le_bytes(reader.take_array()?);
         let status = Status::from_code(u8::from_le_bytes(reader.take_array()?));
-        let session = self.sessions.highest_id().expect("checked by `record`");
+        let session = self.sessions.highest_id().expect("checked by `read_record`");
         let bad = RestoreError::BadResult { session, sequence };
-        let (session, sums) = self.sessions.newest_mut().expect("checked by `record`");
+        let (session, sums) = self.sessions.newest_mut().expect("checked by `read_record`");
         // Results must have ascending sequence numbers within the session's window.
         let above = sequence.0.checked_sub(session.lowest_sequence().0)
             >= Some(session.window_len() as u64);
@@ -346,7 +346,7 @@ impl Restorer {
     }
 
     fn read_reply(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let sequence = self.last_result.take().expect("checked by `record`");
+        let sequence = self.last_result.take().expect("checked by `read_record`");
         let length = u32::from_le_bytes(reader.take_array()?);
         let reply = reader.take(length as usize)?;
         let (session, sums) = self.sessions.newest_mut().expect("it has a result");
@@ -367,7 +367,7 @@ impl Restorer {
     }
 
     fn read_entry(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let slot = self.current_slot.expect("checked by `record`");
+        let slot = self.current_slot.expect("checked by `read_record`");
         let flags = u8::from_le_bytes(reader.take_array()?);
         let key_length = u32::from_le_bytes(reader.take_array()?);
         let value_length = u32::from_le_bytes(reader.take_array()?);

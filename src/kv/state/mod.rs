@@ -28,7 +28,7 @@ use self::waiters::PausedQueue;
 use crate::api::allowance::Budget;
 use crate::api::lookups::LookupCounts;
 
-/// The state that calls read and change. The keys and `sources` are replicated; the rest is local to this replica.
+/// The state that calls read and change. The keys and `script_sources` are replicated; the rest is local to this replica.
 pub(crate) struct State {
     pub(crate) tables: SlotTables,
     /// The script sources received in log entries.

@@ -65,8 +65,8 @@ pub(crate) struct Session {
     last_use: WallTime,
     /// The start of the window: results of lower sequence numbers are discarded. At least 1; only the client advances it.
     window_start: Sequence,
-    /// The results by offset from `lowest_sequence`; `None` if not executed. The last is never `None`, and the length
-    /// is at most `SESSION_WINDOW_MAX`.
+    /// The results by offset from `window_start`; `None` if not executed. The last is never `None`, and the length is
+    /// at most `SESSION_WINDOW_MAX`.
     results: VecDeque<Option<SavedResult>>,
     /// The sum of the hashes of `results` and `replies`.
     results_hash: u64,

@@ -20,7 +20,7 @@ struct FreeList {
 }
 
 pub(super) struct Allocator {
-    /// The free lists, indexed by block size divided by `GRANULARITY`.
+    /// The free lists, indexed by block size divided by `SIZE_GRANULARITY`.
     free_lists: [FreeList; SMALL_BLOCK_BYTES_MAX / SIZE_GRANULARITY + 1],
     /// The maximum bytes per free list. Zero in stress tests, so that Valgrind sees every block freed.
     pub(super) list_bytes_max: usize,

@@ -1,4 +1,5 @@
-//! The C declarations of `vm/`, with the same names and in the same order.
+//! The C declarations of `vm/`. There, `NativeCallResult` is `Conclusion`, `RunLimits` is `Terms`, and `MeterReading`
+//! is `Reading`.
 
 use std::ffi::{c_char, c_int, c_void};
 

@@ -17,7 +17,7 @@ fn count_moves(before: &[u8], after: &[u8]) -> usize {
 
 /// Compares with brute force, for every assignment of six items to four holders, of which some may be removed.
 #[test]
-fn even_out_moves_the_fewest_items() {
+fn assign_evenly_moves_the_fewest_items() {
     for holders in [&[1, 2, 3][..], &[1, 2, 3, 4], &[2, 4], &[3]] {
         let even: Vec<Vec<u8>> =
             all_assignments(6, holders).into_iter().filter(|way| is_even(way, holders)).collect();

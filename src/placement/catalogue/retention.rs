@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! not listed ──▶ running ──read back whole──▶ complete ──expired, or damaged──▶ discarded ──deleted──▶ not listed
-//!                   └────────────────── a later run is complete ───────────────────▲
+//!                   └────────────────── a later backup is complete ────────────────▲
 //! ```
 //!
 //! No arrow leads back. So a node that wakes from a pause cannot list what another has begun to delete.

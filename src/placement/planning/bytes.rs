@@ -38,7 +38,7 @@ struct MemoryGap<'a> {
 
 /// Proposes a step that reduces the largest reducible memory imbalance, if a node is full enough to justify it.
 pub(super) fn balance_memory(situation: &PlanInput<'_>) -> Option<Proposal> {
-    // Balance a manual layout (operator-chosen groups, or no non-cluster listener) even at low memory utilization.
+    // A manual layout is meant to use all nodes, so balance it even at low memory utilization.
     relieve_node(
         situation,
         if situation.map.layout == Layout::Manual { Utilization(0) } else { Utilization::HALF },
@@ -173,7 +173,7 @@ impl<'a> MemoryGap<'a> {
     }
 
     fn would_undo_recent_move(&self, group: &GroupInfo) -> bool {
-        let mut formerly = self.input.past_layouts(group.id);
+        let mut formerly = self.input.past_placements(group.id);
         !self.may_undo_step() && formerly.any(|former| former.members.contains(&self.target_node))
     }
 

@@ -186,7 +186,7 @@ impl<'a> PlanInput<'a> {
     }
 
     /// Returns the members and leader that `group` had before each recent automatic step.
-    pub(super) fn past_layouts(
+    pub(super) fn past_placements(
         &self,
         group: GroupId,
     ) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {

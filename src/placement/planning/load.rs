@@ -64,7 +64,7 @@ impl LeaderLoads<'_> {
         let choices =
             groups.iter().filter(|it| !situation.map.has_lanes(it.id)).flat_map(|&group| {
                 let has_led = move |node| {
-                    situation.past_layouts(group.id).any(|it| it.preferred_leader == node)
+                    situation.past_placements(group.id).any(|it| it.preferred_leader == node)
                 };
                 situation.policy.electable_members(&group.members).into_iter().filter_map(
                     move |to| {

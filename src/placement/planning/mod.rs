@@ -2,14 +2,14 @@
 //! a time.
 //!
 //! ```text
-//! nodes' states ──▶ Supervisor ──▶ Situation ──plan──▶ repair ─▶ return ─▶ zones ─▶ bytes ─▶ load
+//! nodes' states ──▶ Supervisor ──▶ PlanInput ──plan──▶ repair ─▶ return ─▶ zones ─▶ bytes ─▶ load
 //!       ▲               │                                └──── the first that has a step ────┘
-//!       └── Outlook ◀───┘                                                  ▼
+//!       └─ PlanStatus ◀─┘                                                  ▼
 //!                                             an operator's command ──▶ refit ──▶ check ──▶ the log
 //! ```
 //!
-//! Planning is a pure function of the shard master and the situation. It takes no step while the cause may be a
-//! partition or an upgrade, none that fails the `check`, and none that undoes a recent one while memory is ample.
+//! Planning is a pure function of a `PlanInput`. It takes no step while the cause may be a partition or an upgrade,
+//! none that fails the `check`, and none that undoes a recent one while memory is ample.
 
 mod admission;
 mod backup_tasks;

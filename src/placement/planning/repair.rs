@@ -189,7 +189,7 @@ fn overdue_nodes(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<Node
                 && !situation.rejected_nodes.contains(&it.0)
         };
         let together: Vec<_> = down.iter().filter(is_beside).map(|it| it.0).collect();
-        // Wait longer for a node with a new disk: readmitting it copies no more data, and preserves the placement.
+        // Wait longer for a node with a new disk: readmission copies no more than replacement, and keeps the placement.
         let is_refused = situation.rejected_nodes.contains(&node);
         let factor =
             if together.len() > 1 { CORRELATED_WAIT_FACTOR } else { 1 + 2 * u64::from(is_refused) };
@@ -313,7 +313,7 @@ pub(super) fn reinstate_node(
     situation.policy.lost.iter().find_map(|&node| {
         let Health::Up(up_s, _) = *situation.health.get(&node)? else { return None };
         let has_left = |group: &GroupInfo| {
-            situation.past_layouts(group.id).any(|former| former.members.contains(&node))
+            situation.past_placements(group.id).any(|former| former.members.contains(&node))
         };
         if up_s < probation_s || situation.groups().any(has_left) {
             let hold = format_duration(situation.cooldown_s());

@@ -23,7 +23,7 @@ const REPORT_LIFETIME: Micros = Micros::from_secs(5);
 /// The minimum time between planning passes, so that a large cluster needs no more of them than a small one.
 const REVIEW_INTERVAL: Micros = Micros::from_millis(500);
 
-/// An automatic step proposed within this time of the previous one counts as its follow-up, and is not delayed.
+/// A step proposed within this time of a previous one with the same delay is its follow-up, and is taken at once.
 const FOLLOW_UP_WINDOW: Micros = Micros::from_secs(15);
 
 /// How long an operator's command waits for nodes to delete the replicas that they have left. That takes about five

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   awake ──a tick finds the group idle──▶ quiescent: no heartbeats, no timers
-//!     ▲                                     │
+//!     ▲                                                        │
 //!     └── proposal, read, message, node up, live quorum lost ──┘
 //! ```
 //!

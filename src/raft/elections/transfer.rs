@@ -1,7 +1,7 @@
 //! Leadership transfer: the leader brings one voter up to date, and makes it campaign immediately.
 //!
 //! ```text
-//!   transfer(to) ─▶ holds proposals ─▶ `to` has everything ─▶ TimeoutNow ─▶ `to` wins, or
+//!   transfer(to) ─▶ stops proposals ─▶ `to` has everything ─▶ TimeoutNow ─▶ `to` wins, or
 //!                        └───────────── an election timeout passes ───────▶ goes on leading
 //! ```
 //!

@@ -38,7 +38,7 @@ impl Raft {
         Some(leader.reads.waiting_since(first_round)? + self.fast_quorum_timeout?)
     }
 
-    /// Sends the next read round to all followers, if the choice of the fastest has expired or is no longer a quorum.
+    /// Makes the next read round go to all followers, if the choice of the fastest has expired or is no longer a quorum.
     pub(crate) fn refresh_read_targets(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
         let ReadTargets::Fastest { nodes, expires_at, .. } = &leader.read_targets else { return };

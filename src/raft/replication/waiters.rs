@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   submit ──▶ in this log, or the leader's ──committed──▶ ──applied here──▶ Done
-//!        │             │    └── another entry committed in its place ──▶ Rejected
+//!        │                         ├── another entry committed in its place ──▶ Rejected
 //!        └─ refused ─▶ Rejected    └── cannot be determined ──▶ Unknown
 //! ```
 //!

@@ -181,7 +181,7 @@ impl Progress {
         !self.quorum_excluded && self.quorum_match_index.min(self.match_index) == last_index
     }
 
-    /// Whether this follower is waiting for a snapshot that the application is sending.
+    /// Whether this follower is waiting for a snapshot that the host is sending.
     pub(crate) fn awaits_snapshot(&self) -> bool {
         matches!(self.state, ProgressState::Snapshot { .. })
     }

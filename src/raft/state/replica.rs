@@ -8,7 +8,7 @@ use super::{
 };
 use crate::types::{Entry, HardState, Message, MessageBody, Output, RaftConfig, RoleKind};
 
-/// One replica of one Raft group. See the module's documentation for how to drive it.
+/// One replica of one Raft group. See the crate's documentation for how to drive it.
 #[derive(Debug)]
 pub struct Raft {
     pub(crate) config: RaftConfig,

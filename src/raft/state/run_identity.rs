@@ -12,11 +12,11 @@ pub(crate) struct RequestIdSource {
     pub(crate) state_hash: u64,
     /// Whether the first ID of forwarded proposals and reads has been chosen.
     pub(crate) ids_chosen: bool,
-    /// Delays requests until the first disk write after startup, so that a restart cannot reuse their IDs.
+    /// Delays requests until a changed hard state is durable, so that a restart cannot reuse their IDs.
     pub(crate) request_gate: Option<RequestGate>,
 }
 
-/// Holds back requests while a restart could still reuse their IDs, because the disk is unchanged.
+/// Holds back requests while a restart could still reuse their IDs, because the stored hard state is unchanged.
 #[derive(Debug)]
 pub(crate) struct RequestGate {
     pub(crate) initial_hard_state: HardState,
@@ -45,7 +45,7 @@ impl RequestIdSource {
         Self { state_hash, ids_chosen: false, request_gate }
     }
 
-    /// Mixes the term and log position of a leader's message into the digest.
+    /// Mixes the term and log position of a leader's message into `state_hash`.
     pub(crate) fn observe_message(&mut self, now: Time, message: &Message) {
         let (commit_index, progress) = match message.body {
             MessageBody::Append { commit_index, previous_index, .. } => {

@@ -61,7 +61,7 @@ pub enum MessageBody {
     AppendResponse {
         /// The index up to which the sender's log is durable and matches the leader's.
         match_index: Index,
-        /// Whether to exclude this response from quorums, because the sender may have lost data or may not lead.
+        /// Whether to exclude this response from quorums, because the sender may have lost data or is barred from leading.
         provisional: bool,
         /// Whether the sender's state machine has yet to reach the latest configuration entry (`Raft::note_state`).
         partial: bool,
@@ -94,7 +94,7 @@ pub enum MessageBody {
         promised: Micros,
         /// The sender's monotonic time, from which the leader measures clock drift.
         clock: Time,
-        /// Whether to exclude this response from quorums, because the sender may have lost data or may not lead.
+        /// Whether to exclude this response from quorums, because the sender may have lost data or is barred from leading.
         provisional: bool,
     },
     /// A follower asks its leader for a read index.

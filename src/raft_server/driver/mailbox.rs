@@ -64,7 +64,7 @@ impl Mailbox {
 
 /// Holds a response until its caller polls it.
 struct ReplyCell<T> {
-    /// The error is boxed, because small slots are much quicker to allocate.
+    /// The response. Its error is boxed, because small cells are much quicker to allocate.
     answer: Cell<Option<Result<T, Box<Error>>>>,
     waker: Cell<Option<Waker>>,
 }

@@ -1,7 +1,7 @@
 //! Connects the protocol to its storage, transport, clock and callers, on any runtime.
 //!
-//! Callers put requests into a mailbox and get futures. One future, `turns::run`, owns the protocol and the parts. So no
-//! call can re-enter the protocol, not even one from within a state machine.
+//! Callers put requests into a mailbox and get futures. One future, `turns::run_event_loop`, owns the protocol and the
+//! parts. So no call can re-enter the protocol, not even one from within a state machine.
 
 pub(crate) mod events;
 pub(crate) mod exports;

@@ -22,7 +22,7 @@ const TRANSFERS_MAX: usize = 8;
 /// The number of snapshot chunks that a pipe buffers, enough to overlap disk and network I/O.
 const PIPE_CAPACITY: usize = 2;
 
-/// A background job, which yields the [`JobResult`] of the same name. A cancelled job fails with [`Reason::Stopped`].
+/// A background job, which yields the corresponding [`JobResult`]. A cancelled job fails with [`Reason::Stopped`].
 pub(crate) enum Job {
     /// Reads the header of the group's snapshot, and its logs. Restores the machine, if one is given.
     Load(Option<(Rc<dyn Machine>, SnapshotId)>, CancelToken),

@@ -63,7 +63,7 @@ struct SentPing {
 pub(super) struct Link {
     send_window: Window,
     election_timeout: Micros,
-    /// The total bytes acknowledged. Invariant: `acked_bytes <= pinged_bytes <= sent_bytes`.
+    /// The total bytes acknowledged. Invariant: `acked_bytes <= bytes_at_last_ping <= sent_bytes`.
     acked_bytes: u64,
     bytes_at_last_ping: u64,
     sent_bytes: u64,

@@ -25,7 +25,7 @@ pub(super) enum Recipient {
 pub(super) struct Outbox {
     /// The time at the start of this event-loop turn.
     pub now: Time,
-    /// The status that this host sends in pings. Its `sequence` is the last number given to a ping or queued message.
+    /// The status that this host sends in pings. Its `mark` is the last number given to a ping or queued message.
     pub pulse: PingInfo,
     election_timeout: Micros,
     frames: FrameBuffers,

@@ -127,7 +127,7 @@ impl<'a> Command<'a> {
         out
     }
 
-    /// Decodes a session command from the bytes after `PREFIX`.
+    /// Decodes a session command from the bytes after `SESSION_PREFIX`.
     pub(super) fn decode(body: &'a [u8]) -> Result<Self, Malformed> {
         let reader = &mut Reader(body);
         match reader.u8()? {

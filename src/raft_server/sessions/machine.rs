@@ -119,7 +119,7 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
     }
 }
 
-/// Encodes a session row as a snapshot record. An empty key escapes a wrapped machine's record that starts with `PREFIX`.
+/// Encodes a session row as a snapshot record. An empty key escapes an inner record that starts with `SESSION_PREFIX`.
 fn encode_row(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut record = SESSION_PREFIX.to_vec();
     record.put_bytes(key);

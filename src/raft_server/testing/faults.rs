@@ -98,8 +98,8 @@ impl<M: Replicated> Cluster<M> {
         });
     }
 
-    /// Ends all faults, also those that the test caused itself: the network and the disks work, and every host runs that
-    /// is not retired.
+    /// Ends all faults, also those that the test caused itself: the network and the disks work, and every host that is
+    /// not retired runs.
     pub fn end_faults(&self) {
         self.shared.faults.take().into_iter().for_each(super::Task::cancel);
         self.heal();

@@ -119,8 +119,8 @@ impl<M: StateMachine> Cluster<M> {
 }
 
 impl<M: Replicated> Cluster<M> {
-    /// Waits until no membership change is in progress, and each member that is not retired votes or learns, and has
-    /// applied every command. Returns their servers. The faults must have ended.
+    /// Waits until no membership change is in progress, and each member that is not retired is serving and has applied
+    /// every command. Returns their servers. The faults must have ended.
     ///
     /// # Panics
     /// With the seed and every host's status, if that takes 120 election timeouts.

@@ -99,7 +99,7 @@ impl DiskStateMachine for DiskStore {
         Ok(self.committed.applied)
     }
 
-    /// Simulate a command without effect: one whose first byte is 0 stores nothing.
+    /// Applies a command. One whose first byte is 0 stores nothing.
     fn apply(&mut self, command: &[u8], position: Position) -> Result<usize, BoxError> {
         self.check_failure("apply")?;
         assert!(position.index > self.committed.applied);

@@ -11,7 +11,7 @@ use crate::parts::{Clock, Parts, TimeoutDetector};
 use crate::testing::{Cluster, Disk, VirtualClock};
 use crate::{BoxError, GroupConfig, GroupId, Host, HostConfig, Members, Position, StateMachine};
 
-/// Virtual time plus the time that the state machine has spent, which alone advances it within an event-loop turn.
+/// Virtual time plus the time spent in the state machine. Only the latter advances within an event-loop turn.
 struct SlowedClock(VirtualClock, Rc<Cell<Micros>>);
 
 impl Clock for SlowedClock {

@@ -1,7 +1,7 @@
 //! Detecting and repairing a replica whose state differs from its group's.
 //!
 //! Owns the core's [`HashCheckSchedule`]. In `state::agreement`, `hashes` finds the divergent replica and `healing`
-//! when to ask for another state; `quarantine` acts on both. Other modules check `Replica::is_quarantined` and
+//! decides when to ask for another state; `quarantine` acts on both. Other modules check `Replica::is_quarantined` and
 //! `is_trusted_leader` before they use a state.
 
 mod quarantine;

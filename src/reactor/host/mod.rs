@@ -24,7 +24,7 @@ pub(crate) struct Host {
     pub replicas: Vec<Replica>,
     /// Each group's index in `replicas`, including groups whose replica was removed.
     pub replica_indices: Map<GroupId, usize>,
-    /// The positions of the replicas to process at the end of the event-loop turn: `replicas[i].touched`.
+    /// The positions of the replicas to process at the end of the event-loop turn: `replicas[i].needs_processing`.
     pub touched_replicas: Vec<usize>,
     /// Replicas whose commands wait for the log to accept a write, in the order they came.
     pub proposal_queue: Vec<usize>,

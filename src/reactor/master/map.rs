@@ -1,7 +1,7 @@
 //! Distributes shard maps. A node persists a newer map before any of its cores adopts it.
 //!
 //! ```text
-//!  leader of group 0 ────Map──▶ core 0 ──map_write──▶ disk ──MapWritten──▶ core 0 ──Map──▶ the other cores
+//!  leader of group 0 ────Map──▶ core 0 ──map_write──▶ disk ──MapWritten──▶ core 0 ──NewShardMap──▶ the other cores
 //! ```
 //!
 //! The leader of group 0 sends the map to all nodes that it reaches, which may not be all nodes. A node with an old

@@ -17,8 +17,8 @@
 //!
 //! Nothing of a reconciliation is durable but its epoch and its losses. A halted group asks until it is settled, and a
 //! leader that does not know its halt begins anew. That is safe: a settled group is in a later epoch than any copy that
-//! was ruled out. Slot assignments (awards) are sent only once `Reconcile` is committed, so no later leader has counted
-//! before this one did.
+//! was ruled out. Slot assignments (awards) are sent only once `Reconcile` is committed, so no later leader has
+//! collected inventories before this one.
 //!
 //! # Deliberately absent
 //! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.

@@ -221,7 +221,7 @@ impl Placement {
             let master = &host.replicas[i].shard_master.master;
             let answer = match (found.map(|it| &it.result), master) {
                 (Some(Ok(_)), Some(master)) => {
-                    let outlook = || self.leader.supervisor_view(host, now, wall, i);
+                    let outlook = || self.leader.plan_status(host, now, wall, i);
                     self.leader.placement_answer(master, &operation, outlook)
                 }
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),

@@ -7,7 +7,8 @@
 //!
 //! Safety depends on the last condition alone. A group *rests* when it has finished all slot moves of the newest epoch.
 //! It then serves all slots that the map gives it, and asks no other group about a frozen slot. So once all others
-//! rest, a stranded group has at most outdated copies. If it only seemed to be lost, an ID is used up.
+//! rest, a stranded group has at most outdated copies. If it only seemed to be lost, replacing it merely wastes a group
+//! ID.
 //!
 //! Nothing here is durable: a new leader finds the same groups from the map and the nodes' liveness.
 

@@ -67,7 +67,7 @@ impl Placement {
 
 impl MasterLeader {
     /// The supervisor's present view of the cluster and its next step, for an operator.
-    pub(super) fn supervisor_view(
+    pub(super) fn plan_status(
         &self,
         host: &Host,
         now: Time,

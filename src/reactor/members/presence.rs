@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!             leader's message          no member, and that is committed
-//!   Absent ──────────────────▶ Here ◀──────────────────────────────────▶ Leaving
+//!   Absent ──────────────────▶ Hosted ◀────────────────────────────────▶ Leaving
 //!     ▲                                                                     │ a pause
 //!     └──────── snapshots removed ─────── Deleting ◀─────── logged ─────────┘
 //! ```

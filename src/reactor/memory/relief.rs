@@ -4,7 +4,7 @@
 //! half sooner. Its commands are then deferred for as long as the slots move, where `--memory` or `maxmemory` would
 //! refuse them otherwise. The entries renew the locks of pipelines meanwhile, because the wait may outlast their lease.
 //!
-//! A cache waits in the same way before it begins to evict. One that evicts already waits for nothing.
+//! A cluster with an eviction policy also waits before it begins to evict, unless it has evicted recently.
 //!
 //! A slot is in both groups while it moves, so the nodes that hold both lend it extra memory. Otherwise no slot could
 //! ever leave a group whose nodes are full.

@@ -1,9 +1,9 @@
 //! Finds out whether a node holds too much data, and which of its groups have the coldest keys.
 //!
 //! ```text
-//!  core 0 ──Survey──▶ every core ──Survey──▶ the leaders of its groups: the size of the data, and a sample of ranks
-//!         ◀─Reports──            ◀─Report───
-//!         ──Quotas──▶            ──Evict───▶ the leaders that have the coldest keys (`evicting`)
+//!  core 0 ───poll───▶ every core ──Survey──▶ the leaders of its groups: the size of the data, and a sample of ranks
+//!         ◀─reports──            ◀─Report───
+//!         ──quotas──▶            ──Evict───▶ the leaders that have the coldest keys (`evicting`)
 //! ```
 //!
 //! A node's own count only triggers a survey. Its replicas may lag, each by another amount, and then add up to more

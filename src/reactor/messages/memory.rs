@@ -42,7 +42,7 @@ pub(crate) struct Report {
     pub unconfirmed: u64,
     /// The part of `size` that the eviction policy may evict.
     pub evictable_bytes: u64,
-    /// The part of `evictable` in keys that waiting commands use.
+    /// The part of `evictable_bytes` in keys that waiting commands use.
     pub in_use_bytes: u64,
     /// A sample of the group's evictable keys: the rank of each, and the bytes that it stands for.
     pub sample: Vec<(u64, u64)>,

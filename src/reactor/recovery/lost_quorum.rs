@@ -1,7 +1,7 @@
 //! Offline access to a stopped core: inspects its replicas, and forces new voters after a lost quorum.
 //!
 //! ```text
-//!   recovered ──▶ Offline ──force──▶ staged ──issue──▶ writes, segments ──written──▶ is_durable
+//!   recovered ──▶ OfflineCore ──force──▶ staged ──issue──▶ writes, segments ──written──▶ is_durable
 //! ```
 //!
 //! The log is written as a running core writes it, so that the node, started again, finds an entry like any other. No

@@ -61,7 +61,7 @@ impl Replica {
         }
     }
 
-    /// Applies a command entry and answers the `waiting` requests. Returns false if the entry was suspended.
+    /// Applies a command entry and answers its `waiters`. Returns false if the entry was suspended.
     pub(crate) fn apply_commands(
         &mut self,
         core: &mut Core,

@@ -48,7 +48,7 @@ impl Replica {
         self.confirm_reads(core);
         let Some(context) = self.requests.reads.due_round_id() else { return };
         let is_current = self.is_leader() && !self.is_multi_lane() && self.has_applied_own_term();
-        if is_current && self.requests.reads.allow_stale_state()
+        if is_current && self.requests.reads.tolerates_stale_state()
             || is_planted(PlantedBug::ReadsUnasked)
         {
             self.requests.reads.start_round(context, None);

@@ -168,7 +168,7 @@ impl Replica {
         let more = !receiving.queued_chunks.is_empty();
         if more || !receiving.has_last_chunk {
             self.send_snapshot_ack(core, sender, restored, false);
-        } else if !self.install_received(core) {
+        } else if !self.verify_and_queue(core) {
             self.abort_receiving(core);
             self.send_snapshot_ack(core, sender, 0, true);
         }
@@ -206,7 +206,7 @@ impl Replica {
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
-    fn install_received(&mut self, core: &mut Core) -> bool {
+    fn verify_and_queue(&mut self, core: &mut Core) -> bool {
         let Some(receiving) = &mut self.download.receiver else { return false };
         let Sender { node: from, transfer, .. } = receiving.sender;
         let (group, bytes) = (self.group, receiving.restored_bytes);

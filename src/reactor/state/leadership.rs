@@ -26,7 +26,7 @@ pub(crate) struct Leadership {
     /// The earliest time of the next attempt to hand over to a preferred or better connected node,
     /// or away from a full disk.
     next_attempt_at: Time,
-    /// The voters that this leader has asked to take over since its disk became full.
+    /// The voters that this leader has asked to take over because its disk or memory is full.
     asked_voters: Vec<NodeId>,
     /// The members that have said that they are unfit to lead, and whether this one is.
     pub broken_links: BrokenLinks,
@@ -71,12 +71,12 @@ impl Leadership {
         now >= self.next_attempt_at
     }
 
-    /// Whether `node` was already asked to take over leadership because the disk here is full.
+    /// Whether `node` was already asked to take over leadership because the disk or memory here is full.
     pub(crate) fn has_asked_to_lead(&self, node: NodeId) -> bool {
         self.asked_voters.contains(&node)
     }
 
-    /// Records that `node` was asked to take over leadership because the disk here is full.
+    /// Records that `node` was asked to take over leadership because the disk or memory here is full.
     pub(crate) fn mark_asked_to_lead(&mut self, node: NodeId) {
         self.asked_voters.push(node);
     }

@@ -253,7 +253,7 @@ impl Reactor {
     /// Recovers a core as it was when its process ended.
     ///
     /// # Errors
-    /// If a snapshot is damaged, or entries are missing between a group's snapshot and its log.
+    /// If entries are missing between a snapshot and its log, the map is lost, or a newer program wrote the log.
     pub fn new(
         now: Time,
         config: ReactorConfig,

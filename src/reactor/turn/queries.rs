@@ -41,9 +41,8 @@ impl Reactor {
         self.host.core.persistence.log().durable_data_batch()
     }
 
-    /// Tells the reactor the volume's free bytes. While those and the memory are ample, the log may
-    /// grow as large as the core's state before snapshots cut it. To be called about once a second,
-    /// or never.
+    /// Tells the reactor the volume's free bytes. While disk space is ample, the log may grow as large as the core's
+    /// state before snapshots cut it. To be called about once a second, or never.
     pub fn record_free_space(&mut self, free_bytes: u64) {
         length::record_free_space(&mut self.host, free_bytes);
     }

@@ -232,7 +232,7 @@ fn broadcast_to_cores(core: &mut Core, update: &UsersUpdate) {
     core.broadcast_to_cores(|| CoreMessage::UserSync(Box::new(update.clone())));
 }
 
-/// Whether the nodes that `count` are a majority, of both halves in a joint configuration.
+/// Whether the nodes that satisfy `counts` are a majority, of both halves in a joint configuration.
 pub(super) fn is_majority(configuration: &Configuration, counts: impl Fn(NodeId) -> bool) -> bool {
     let carries = |voters: &[NodeId]| {
         voters.iter().filter(|&&voter| counts(voter)).count() * 2 > voters.len()

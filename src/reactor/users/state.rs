@@ -21,7 +21,7 @@ pub(crate) struct Users {
     pub(super) needs_sync: bool,
 
     // The following fields are used on core 0 only.
-    /// The table version on disk; `stored_version <= writing_version <= table.version`.
+    /// The table version on disk; `on_disk <= writing_version <= table.version`.
     pub(super) on_disk: u64,
     pub(super) writing_version: u64,
     /// The version that each other core enforces.

@@ -68,7 +68,7 @@ fn begin_wait(
     command: &'static Command,
     wait: GroupWait,
     may_split: bool,
-    queue_rank: Option<Vec<u8>>,
+    join_request: Option<Vec<u8>>,
 ) -> Verdict {
     let cancel = cx.is_stopping.then_some(Cancel::Stopping);
     let mut blocked = BlockedCommand {
@@ -78,7 +78,7 @@ fn begin_wait(
         oom_rejections: 0,
         cancel,
         may_split,
-        queue_rank,
+        join_request,
     };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));

@@ -34,13 +34,13 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let cx = &mut gateway.cx;
     if cx.view.map.groups.len() == 1 || !cx.rules.has_rehearsals() || !cx.rules.lists_all_clients()
     {
-        return send_kill_to_groups(gateway, state, gateway.cx.now);
+        return query_stopped_scripts(gateway, state, gateway.cx.now);
     }
     let prefetch = state.prefetch.get_or_insert_default();
     let began = *prefetch.started_at.get_or_insert(cx.now);
     match prefetch.query_response.take() {
         Some(answer) if answer.names.contains(KILLED) => state.reply_ok(),
-        Some(answer) if answer.count == 0 => send_kill_to_groups(gateway, state, began),
+        Some(answer) if answer.count == 0 => query_stopped_scripts(gateway, state, began),
         Some(_) => cx.postpone_briefly(state),
         None => {
             let command = encode_request(["SCRIPT", "STOP", "SINCE", &began.0.to_string()]);
@@ -69,7 +69,11 @@ pub(super) fn serve_kill(gateway: &Gateway, asker: u64, args: Args<'_>) -> Answe
     }
 }
 
-fn send_kill_to_groups(gateway: &mut Gateway, state: &mut Connection, started_at: Time) -> Verdict {
+fn query_stopped_scripts(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    started_at: Time,
+) -> Verdict {
     state.prefetch = None;
     let job = KillJob { started_at, is_stopped: false };
     gateway.begin_multi_step(state, AccessMode::Read, job, |steps| {

@@ -39,8 +39,8 @@ pub(crate) struct BlockedCommand {
     pub(crate) cancel: Option<Cancel>,
     /// The gateway takes the wait over if its keys turn out to be in several groups.
     pub(crate) may_split: bool,
-    /// The encoded queue position, if a client that waits on several groups has joined the queue of one key.
-    pub(crate) queue_rank: Option<Vec<u8>>,
+    /// The encoded `JoinRequest`, if a client that waits on several groups is joining the queue of one key.
+    pub(crate) join_request: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl GroupWait {
 impl BlockedCommand {
     pub(crate) fn next_call(&self) -> Vec<u8> {
         let GroupWait { id, command, .. } = &self.wait;
-        match (self.has_waited, &self.queue_rank, self.cancel) {
+        match (self.has_waited, &self.join_request, self.cancel) {
             (false, Some(seat), _) => {
                 [&call_of([b"BLOCK", JOIN_STEP, id.as_bytes(), seat])[..], command].concat()
             }
@@ -134,7 +134,7 @@ impl BlockedCommand {
 
     /// Whether a cross-group wait was cancelled in, or not admitted to, one key's queue. It then continues at the gateway.
     pub(crate) fn is_queue_join_rejected(&self, progress: &WaitStep) -> bool {
-        self.queue_rank.is_some()
+        self.join_request.is_some()
             && match progress {
                 WaitStep::Cancelled => true,
                 WaitStep::Rejected(_) => !self.has_waited,

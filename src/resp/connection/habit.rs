@@ -35,7 +35,8 @@ impl ClientPacing {
     pub(crate) fn record_batch_end(&mut self, now: Time, began: Time) -> Time {
         self.closed_loop_score =
             self.closed_loop_score.saturating_sub(self.input_deadline.is_some().into());
-        // Allow a quarter of the batch's time (two round trips or more): too short for a client's own round trip.
+        // A batch takes at least two rounds. Allow a quarter of its time, so that a client which first waits for
+        // another client's round does not count as prompt.
         *self.input_deadline.insert(now + Micros(now.since(began).0 / 4).min(THINK_TIME_MAX))
     }
 

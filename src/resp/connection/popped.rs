@@ -19,7 +19,7 @@ const PUSH_BACK_BYTES_MAX: usize = 512 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct BlockingState {
     pub(crate) in_group: Option<Box<BlockedCommand>>,
-    /// The blocking command that waits at the gateway for keys of several groups. `blocked` is then one of its attempts.
+    /// The blocking command that waits at the gateway for keys of several groups. `in_group` is then one of its attempts.
     pub(crate) cross_group: Option<Box<MultiWait>>,
     /// The replies with popped elements that are not written to the socket yet, oldest first.
     pub(crate) undelivered_pops: VecDeque<(PopReply, Pending)>,

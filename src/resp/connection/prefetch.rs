@@ -6,7 +6,7 @@ use sunstar_wire::pubsub::Answer;
 use super::popped::PopReply;
 use crate::protocol::Failure;
 
-/// The data fetched for a command that returned [`Verdict::Wait`]. The command uses it when it runs again.
+/// The data fetched for a command that returned `Verdict::Wait`. The command uses it when it runs again.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetch {
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,

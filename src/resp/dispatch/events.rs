@@ -39,7 +39,7 @@ impl Gateway {
         self.cx.calls.client.see_leaders(&|group| view.leader(group), &|node| view.is_up(node));
     }
 
-    /// Sets the cluster version that is in force, or will be in a moment. Until then the gateway assumes the newest.
+    /// Sets the cluster version that is in force, or will be in a moment. The default is the newest version.
     pub fn set_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
         self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());

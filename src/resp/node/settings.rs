@@ -24,7 +24,7 @@ pub struct Settings {
     /// The timeout of a command, after which its client is told that the outcome is unknown. It starts anew whenever the
     /// command's group says that it is busy with long calls.
     pub command_timeout: Micros,
-    /// The random seed for retry backoff.
+    /// The seed of the gateway's random numbers, such as retry backoffs, wait IDs and transaction nonces.
     pub seed: u64,
     /// When the node started.
     pub started_at: Time,

@@ -1,7 +1,7 @@
 //! Scatter-gather for node-wide commands: sends a request to every core, and merges the responses.
 //!
 //! ```text
-//!  command ─▶ ask ─▶ Broadcast ─request──▶ the other cores' gateways
+//!  command ────────▶ Broadcast ─request──▶ the other cores' gateways
 //!                       │ own part               │
 //!                       ▼                        ▼
 //!                     parts ◀──────response──────┘ ── all there ─▶ reply, in its turn

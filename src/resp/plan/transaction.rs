@@ -53,7 +53,8 @@ pub(crate) struct Transaction {
     pub(crate) command_count: usize,
     /// The commands without keys, each with its position in the transaction.
     pub(crate) keyless_commands: VecDeque<(usize, Vec<u8>)>,
-    /// The commands in `work` that only read the whole keyspace, such as `DBSIZE`, in the same form as `keyless_commands`.
+    /// The commands in `keyed_work` that only read the whole keyspace, such as `DBSIZE`, in the same form as
+    /// `keyless_commands`.
     pub(crate) keyspace_reads: Vec<(usize, Vec<u8>)>,
     /// The size in bytes of `keyless_commands` and `keyspace_reads` together.
     pub(crate) keyless_bytes: usize,

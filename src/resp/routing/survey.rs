@@ -81,7 +81,7 @@ impl<J: MultiStep> MultiStep for LockAwareScan<J> {
     }
 }
 
-/// Wraps `call` so that it waits for the locks with these `nonces`, or reports the current locks if there are none.
+/// Wraps `call` so that it waits for the locks with these `nonces`, or reports the current locks if `nonces` is empty.
 fn with_lock_wait(call: &Rope, nonces: &[u8]) -> Rope {
     let mut past = Rope::from(Kind::Past.head());
     push_argument(past.tail(), nonces);

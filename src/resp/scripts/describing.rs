@@ -30,7 +30,7 @@ pub(crate) struct LibraryLoader {
 
 impl fmt::Debug for LibraryLoader {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Describing").field("is_busy", &self.is_busy()).finish_non_exhaustive()
+        out.debug_struct("LibraryLoader").field("is_busy", &self.is_busy()).finish_non_exhaustive()
     }
 }
 

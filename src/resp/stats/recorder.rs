@@ -57,7 +57,7 @@ impl Stats {
         }
     }
 
-    /// Records a command that the gateway answered immediately, at the time `at`.
+    /// Records a command that the gateway answered immediately, at the time `end`.
     pub(crate) fn record_immediate(
         &mut self,
         state: &mut Connection,

@@ -90,7 +90,7 @@ impl LinkPool {
         })
     }
 
-    /// Fetches the next shard map from a different node, because the current one may be partitioned.
+    /// Selects a different node for the next shard map fetch, because the current one may be partitioned.
     pub(super) const fn rotate_map_source(&mut self) {
         self.map_source_index += 1;
     }

@@ -38,7 +38,7 @@ pub(super) fn spool_from_cluster(
     let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
     let mut backup = Backup::create(&mut host, identity).map_err(Failure::general)?;
     let cut = host.take_snapshot(&mut backup, timeout);
-    // Release the snapshots even on failure. A group has at most four, and would keep this one for two minutes.
+    // Release the groups' snapshots even on failure. A group holds at most four, and would keep each for two minutes.
     backup.finish(&mut host);
     host.spool.commit();
     Ok((host.spool, cut?))

@@ -95,8 +95,8 @@ impl ChangeCommand {
         })
     }
 
-    /// Starts the change, optionally waits for it, and prints the groups. Exit code 0: started, finished if waiting, or
-    /// nothing to do; 1: rejected; 3: no node responded, or the wait timed out.
+    /// Starts the change, optionally waits for it, and prints the groups. Exit code 0: the change has started (or
+    /// finished, if waiting), or there was nothing to do; 1: rejected; 3: no node responded, or the wait timed out.
     pub(crate) fn run(&self) -> ExitCode {
         print_outcome(self.execute(), self.as_json, groups_table)
     }

@@ -91,7 +91,7 @@ impl Membership {
     }
 
     fn is_removed(&self, node: NodeId, status: &NodeStatus) -> bool {
-        // A node missing from the shard map counts as removed only if its own map is older. It may have just joined.
+        // A node missing from the shard map counts as removed only if its own map is older. Otherwise it may be new.
         let is_behind = status.json["epoch"].as_u64().is_some_and(|epoch| epoch < self.epoch);
         status.json["removed"] == true || is_behind && !self.nodes.contains(&node)
     }
@@ -162,7 +162,7 @@ impl HealthCommand {
         }
     }
 
-    /// Appends the worst problem that nodes report to a no-response error. It may be the cause, as a hung disk is.
+    /// Appends the worst problem that nodes report, such as a hung disk, to a no-response error as a possible cause.
     fn explain_failure(&self, why: AdminError) -> AdminError {
         match (why, self.fetch_problems().first()) {
             (AdminError::NoResponse(cause) | AdminError::Starting(cause), Some(worst)) => {

@@ -13,7 +13,7 @@ use crate::client::blocking::Client;
 use crate::client::{self, Command};
 use crate::load::{self, LoadOptions, Workload};
 
-/// Benchmarks `targets`, stopping early on a signal, and prints the results. Succeeds only if every command got a reply.
+/// Benchmarks `targets`, stopping early on a signal, and prints the results. The exit code is 0 only if no command failed.
 ///
 /// # Errors
 /// If the benchmark cannot run.

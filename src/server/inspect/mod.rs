@@ -1,10 +1,10 @@
 //! `sunstar inspect`: shows and verifies the data directory of a stopped node.
 //!
 //! ```text
-//!   superblock ─┐                            ┌─▶ text
-//!   map         │
-//!   log         ├─▶ Report { Part { facts, tables, damage } } ─┤
-//!   snapshot    │                            └─▶ JSON
+//!   superblock ─┐
+//!   map         │                                                  ┌─▶ text
+//!   log         ├─▶ Report { Section { fields, tables, damage } } ─┤
+//!   snapshot    │                                                  └─▶ JSON
 //!   sessions  ──┘
 //! ```
 //!

@@ -132,7 +132,7 @@ impl LibrarySync {
             target.change_libraries(&[b"DISCARD", &name])?.map_err(Failure::general)?;
         }
         for (name, code) in wanted.0 {
-            let encoded = self.encoding_cache.get_mut(&code).expect("`set` has seen it");
+            let encoded = self.encoding_cache.get_mut(&code).expect("`set_libraries` has seen it");
             let Some(library) = encoded.as_deref() else { continue };
             if self.stored_libraries.0.contains_key(&name) {
                 continue;

@@ -32,7 +32,7 @@ impl Client {
                     Outcome::Applied(applied) => Reply::read(applied.value),
                     _ => None,
                 };
-                self.advance_sequence(purpose, reply, world)?;
+                self.dispatch_reply(purpose, reply, world)?;
                 continue;
             }
             let Some(begun) = self.pending.remove(&ticket) else {
@@ -76,7 +76,7 @@ impl Client {
     }
 
     /// Passes a reply, or its absence, to the probe or `WATCH` transaction that sent the request.
-    fn advance_sequence(
+    fn dispatch_reply(
         &mut self,
         purpose: RequestPurpose,
         reply: Option<Reply>,

@@ -18,7 +18,7 @@ use crate::world::{ClientEvent, World};
 
 const ATTEMPTS_MAX: u32 = 7;
 
-/// The odds that a pipeline's connection drops right after sending, and also that garbage bytes follow a pipeline.
+/// The odds that a pipeline's connection drops right after sending, and of sending garbage on a separate connection.
 const FAULT_ONE_IN: u32 = 25;
 
 #[derive(Debug)]

@@ -154,7 +154,7 @@ impl Fuzzers {
 }
 
 impl CommandFuzzer {
-    /// Starts the next fuzzing step. The random command is sent just after the bank workload's next round (`period_us`).
+    /// Starts the next fuzzing step. The random command is sent early in the bank workload's next round (`period_us`).
     fn begin_step(&mut self, places: &[String], period_us: u64, now: Time) {
         let round = self.round.take().filter(|round| !round.steps.is_empty());
         let round = round.unwrap_or_else(|| self.random_round(places));

@@ -16,7 +16,7 @@ const WORK_PER_CHURN: u64 = 16 << 10;
 /// The most work consumed by creating and deleting values. More would make the request too large for small segments.
 const CHURN_WORK_MAX: u64 = 4_000_000;
 
-/// The block size of a long string value. Tests write only the start of each block, to keep requests small.
+/// The block size of a long string value. Tests write only the start of each block, so that the value is cheap to transfer.
 const STRING_BLOCK_BYTES: usize = 16 << 10;
 
 /// The maximum number of time slices that one test request may need. More would dominate a run's time.

@@ -21,7 +21,7 @@ const ROOT_BYTES: u64 = 500;
 
 /// The memory overhead per tree item: its offset, its sort key and a share of the nodes. Sort keys that are close
 /// together take less space. That holds for streams, for lists until insertions, sometimes for scores, and never for
-/// hashes.
+/// hashed names.
 const ENTRY_ITEM_BYTES: u64 = 7;
 const LIST_ITEM_BYTES: u64 = 8;
 const HASHED_ITEM_BYTES: u64 = 16;

@@ -588,7 +588,10 @@ fn summarize_shared(entry: &Entry, hash: u64) -> EntrySummary {
 }
 
 #[inline(always)]
-#[expect(clippy::inline_always, reason = "`whole` is to have a copy that knows the kind of entry")]
+#[expect(
+    clippy::inline_always,
+    reason = "`summarize_entry` is to have a copy that knows the kind of entry"
+)]
 fn summarize_inline(entry: &Entry, hash: u64) -> EntrySummary {
     (Memory::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
 }

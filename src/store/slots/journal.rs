@@ -1,7 +1,7 @@
 //! The undo journal of a call, which records each change with the previous state.
 //!
 //! ```text
-//! begin ─▶ KeyCursor, clear and set_offset add records ─▶ commit: they are dropped
+//! begin ─▶ cursors, clear and clock shifts add records ─▶ commit: they are dropped
 //!                                                      └▶ undo:   newest first, each puts back what it holds
 //! ```
 //!
@@ -50,7 +50,7 @@ pub(super) struct Journal {
 
 /// The group's totals at the start of a call or at a savepoint.
 pub(super) struct SavedTotals {
-    /// The entry count, content hash, internal record count, watch mark count and expired key count.
+    /// The entry count, content hash, internal record count, marker count and expired key count.
     pub(super) totals: [u64; 5],
     pub(super) memory_bytes: MemoryCost,
     pub(super) change_count: usize,
@@ -121,7 +121,7 @@ impl Journal {
         }
     }
 
-    /// Adds the undo record for an upcoming change. `sums` are the table's totals before the change.
+    /// Adds the undo record for an upcoming change. `old_totals` are the table's totals before the change.
     pub(super) fn add(&mut self, (slot, position): (Slot, usize), old_totals: Totals, step: Undo) {
         let held = match &step {
             Undo::Replaced(entry) | Undo::Removed(entry) => bytes_of(entry).under(self.rules),

@@ -1,9 +1,9 @@
 //! Slot ownership: which slots a group serves, and the migration state of the others.
 //!
 //! ```text
-//!              begin_arrival            serve_slot          freeze_slot
+//!              begin_import             serve_slot          freeze_slot
 //!     Absent ───────────────▶ Arriving ────────────▶ Served ────────────▶ Frozen
-//!      │ ▲                       │ restart_arrival    ▲ ▲───── thaw_slot ────┤
+//!      │ ▲                       │ restart_import     ▲ ▲───── thaw_slot ────┤
 //!      │ └───────────────────────┴──────────────── drop_slot ────────────────┘
 //!      └──────────────────── create_slot ─────────────┘
 //! ```
@@ -74,14 +74,14 @@ pub struct SlotCounts {
 pub struct Ownership {
     /// A bitmap of the served slots, which every command and read checks.
     served_slots: SlotSet,
-    /// The slots that are frozen or arriving. None of them is in `served`.
+    /// The slots that are frozen or arriving. None of them is in `served_slots`.
     migrating_slots: BTreeMap<Slot, SlotState>,
     /// The sum of the hashes of all slots' ownership states. An absent slot contributes 0.
     hash: u64,
 }
 
 impl Ownership {
-    /// Creates a state in which exactly the slots in `served` are served.
+    /// Creates a state in which exactly the slots in `served_slots` are served.
     pub fn new(served_slots: &SlotSet) -> Self {
         let (served_slots, migrating_slots) = (served_slots.clone(), BTreeMap::new());
         let hash = served_slots.iter().map(|slot| hash_of_state(slot, SlotState::Served));

@@ -44,7 +44,7 @@ const _: () = assert!(size_of::<Entry>() == 48, "a run of bytes and a stamp");
 pub struct Meta {
     /// Identifies the log entry that last changed the key, in the group that owned the slot then. Below `VERSION_END`.
     pub version: u64,
-    /// The log time at which the key expires, in milliseconds since the Unix epoch. Zero means never.
+    /// The time on its slot's clock at which the key expires, in milliseconds since the Unix epoch. Zero means never.
     pub expiry: u64,
 }
 

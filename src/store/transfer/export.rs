@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! source   export A ──────── export B ──────── freeze, export C
-//!          A.contents()      B.changes_since(A)  C.changes_since(B)
+//!          A.all_chunks()    B.changes_since(A)  C.changes_since(B)
 //!              │ pieces 0‥8      │ 9‥10              │ 11
 //! arrival  empty ──────▶ = A ────────────▶ = B ──────────▶ = C, final: can be served
 //! ```
@@ -39,7 +39,7 @@ pub struct SlotExport {
 }
 
 impl SlotExport {
-    /// Creates an export of `table`. `is_final` means that the slot is frozen, and `time` is the slot's clock.
+    /// Creates an export of `table`. `slot_time` is the current time on the slot's clock.
     pub const fn new(slot: Slot, table: Table, is_frozen: bool, slot_time: WallTime) -> Self {
         Self { slot, table, is_frozen, slot_time, rules: Rules::NEWEST }
     }
@@ -143,7 +143,7 @@ impl SlotPieces {
     }
 
     /// Returns the next chunk, or `None` after the last; a round has at least one. A chunk usually reaches
-    /// `about_bytes`, and exceeds it by at most one small key, one element or one block.
+    /// `about_bytes`, and exceeds it by at most one key with a small value, one element or one block.
     pub fn next_piece(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
         self.position?;
         let mut piece = Vec::with_capacity(about_bytes.min(INITIAL_CAPACITY_MAX));

@@ -270,7 +270,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtPrimary)
     }
 
-    /// Returns whether the transaction has ended and every slot has been notified.
+    /// Returns whether the transaction has ended, and none of its steps that release locks is still in flight.
     pub const fn has_released(&self) -> bool {
         matches!(self.phase, Phase::ApplyingDecision(_)) && self.in_flight == 0
             || matches!(self.phase, Phase::RemovingDecision)

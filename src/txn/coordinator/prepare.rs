@@ -90,8 +90,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Ok(bytes) => bytes,
             // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
             Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
-            // Retry via the primary slot: the real call may never make this predicted request, such as a write without
-            // memory.
+            // Retry via the primary slot: the real call may never make this predicted request, such as a write that was
+            // rejected for lack of memory.
             Err(Failure::Refused(_))
                 if self.strategy == Method::Drafted
                     && self.group_prepare.is_none()

@@ -29,7 +29,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.phase = Phase::AwaitingLocks;
             return;
         }
-        // Also release the locks when waiting for an expired lease, so that the delay does not spread to other keys.
+        // Also release the locks if the conflicting lock has outlived its lease, so that the delay does not spread to
+        // other keys.
         let yields =
             self.conflicts.must_yield || self.locked_slots.is_empty() || self.conflicts.is_overdue;
         // A trial run that holds no locks has nothing to release, so it keeps its progress while it waits.

@@ -2,7 +2,7 @@
 
 use sunstar_base::call::{arguments_of, call_of};
 
-use super::StepCall::{Commit, Prepare, ReadAfter, Stage, Try};
+use super::StepCall::{Commit, Hold, Prepare, ReadAfter, Try};
 use super::*;
 use crate::dating::Validity;
 
@@ -63,8 +63,8 @@ fn every_step_round_trips() {
         (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
         (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
         (step_prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
-        (step_prefix(Step::Hold), &[b"r"], Stage(HEADER, b"r", SlotExtent::Slot)),
-        (step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], Stage(HEADER, b"r", range)),
+        (step_prefix(Step::Hold), &[b"r"], Hold(HEADER, b"r", SlotExtent::Slot)),
+        (step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], Hold(HEADER, b"r", range)),
         (step_prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", SlotExtent::Slot)),
         (step_prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
         (step_prefix(Step::Commit), &[b"w", b"c", b"b"], commit(SlotExtent::Slot)),
@@ -119,7 +119,7 @@ fn logged_bytes_keep_their_meaning() {
         \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
         \x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x01";
     assert_eq!(step_prefix(Step::Hold), hold);
-    assert_decodes(hold.to_vec(), &[b"r"], Envelope::Step(Stage(HEADER, b"r", SlotExtent::Slot)));
+    assert_decodes(hold.to_vec(), &[b"r"], Envelope::Step(Hold(HEADER, b"r", SlotExtent::Slot)));
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
     assert_eq!(LockOp::LeaveQueue.encode(&[ENCODED_SEVEN]), leave);
@@ -181,7 +181,7 @@ fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
     let attempt = Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
     let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
         (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
-        (Step::Hold, &[b"r"], Stage(header, b"r", SlotExtent::Slot)),
+        (Step::Hold, &[b"r"], Hold(header, b"r", SlotExtent::Slot)),
         (Step::Hold, &[b"r", ENCODED_LAST_SLOT], StepCall::Malformed(None)),
         (Step::Ask, &[b"b"], StepCall::Malformed(None)),
         (Step::Run, &[], StepCall::Malformed(None)),

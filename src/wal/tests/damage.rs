@@ -332,7 +332,7 @@ fn with_damaged_copies(bench: &mut TestLog, copies: BatchNumber) -> RecoveredGro
     recovered.groups[&G2].clone()
 }
 
-/// A damaged copy loses data only if the original is gone, not if it still exists or was dropped.
+/// A damaged copy loses an entry only if the original is gone and the group has not dropped the entry.
 #[test]
 fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     let mut bench = TestLog::new(16);

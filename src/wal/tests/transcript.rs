@@ -86,7 +86,7 @@ fn damage_anywhere_in_a_rebuilt_log_is_reported() {
     let config = test_config(40);
     let good = build_log(config, &sample_groups());
     for (&segment, bytes) in &good.files {
-        // Damage each written block, since each starts a header or a batch. Skip the last batch, which has no records.
+        // Damage each written block in turn, except for the last batch, which has no records.
         let written = |block: &usize| bytes[*block..*block + BLOCK].iter().any(|&byte| byte != 0);
         let mut blocks: Vec<_> = (0..bytes.len()).step_by(BLOCK).filter(written).collect();
         if segment == SegmentId(u32::try_from(good.files.len()).unwrap() - 1) {

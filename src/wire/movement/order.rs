@@ -228,7 +228,10 @@ impl Order<'_> {
             self,
             Order::Raise { .. } | Order::SetDate { .. } | Order::Evict { victims: [] }
         ) {
-            assert!(frame.len() <= SMALL_ENTRY_BYTES_MAX, "`short` would overlook {self:?}");
+            assert!(
+                frame.len() <= SMALL_ENTRY_BYTES_MAX,
+                "`parse_small_entry` would overlook {self:?}"
+            );
         }
     }
 

@@ -246,7 +246,7 @@ impl PeerBatchBuilder {
         self.messages.push(message);
     }
 
-    /// Encodes a node-level message, or returns `None` for a core Raft message.
+    /// Encodes a node-level message, or returns `None` for a message of Raft itself.
     fn encode_node_message(
         &mut self,
         body: &PeerBody<'_>,

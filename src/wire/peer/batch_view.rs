@@ -195,7 +195,7 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
     }
 }
 
-/// Parses a node-level message, as opposed to a core Raft message.
+/// Parses a node-level message, as opposed to a message of Raft itself.
 fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
     match message.body_type() {
         schema::Body::SnapshotChunk => {

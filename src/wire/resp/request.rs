@@ -131,7 +131,7 @@ impl RequestParser {
     /// The argument at `position` of the whole command that `bytes` begins with, the name being 0.
     ///
     /// # Panics
-    /// If `position` is not below `len`.
+    /// If `position` is not below the number of arguments.
     #[inline]
     pub fn argument<'a>(&'a self, bytes: &'a [u8], position: usize) -> &'a [u8] {
         let source = if self.is_inline { &self.words } else { bytes };

@@ -180,7 +180,7 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     let runs = |first| vec![SlotRun { first, last: first + 9, group }];
     add(&|out| {
         Order::Adopt { epoch, created_epoch: 2, owned_slots: runs(0), lost_slots: runs(50) }
-            .encode(out)
+            .encode(out);
     });
     add(&|out| Order::Serve { epoch, slot, transfer }.encode(out));
     add(&|out| Order::SetUsers { version: 1, table: b"users" }.encode(out));

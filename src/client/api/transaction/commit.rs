@@ -64,7 +64,7 @@ struct Outbox {
 }
 
 impl Commit {
-    /// Starts the commit. Queued writes run only if `writes` is set. `patience` limits the wait for a locked slot.
+    /// Starts the commit. Queued writes run only if `writes` is set. `lock_timeout` limits the wait for a locked slot.
     pub(crate) fn begin(
         mut attempt: Attempt,
         writes: bool,

@@ -99,7 +99,7 @@ fn an_unknown_outcome_is_not_retried() {
     assert_eq!(judge(UNKNOWN_OUTCOME.into()), ControlFlow::Break(Err(UNKNOWN_OUTCOME.into())));
 }
 
-/// Scripts are rejected, because running one at the primary slot relies on key guesses that only cluster version 4 keeps.
+/// Scripts are rejected, because groups support running one at the primary slot only for cluster version 4.
 #[test]
 fn no_script_gets_into_a_transaction() {
     for line in [

@@ -87,7 +87,7 @@ impl AnswerVerdict {
 }
 
 impl NoEffectProof {
-    /// Queues the command for rerouting. `asked` is the index of its channel, and `value` is the answer's payload.
+    /// Queues the command for rerouting. `source` is the index of its channel, and `value` is the answer's payload.
     pub(super) fn resubmit(
         self,
         command: Unrouted,

@@ -23,7 +23,7 @@ impl Core {
         self.is_chaining = follows;
     }
 
-    /// Makes the next ordered command wait for the caller to resume it, instead of sending it after its predecessor.
+    /// Parks the next command if it is chained, instead of sending it directly after its predecessor.
     pub const fn break_chain(&mut self) {
         self.last_submit_order += 1;
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! long call ─▶ Opening ─▶ Uploading … ─▶ Running ─┬─ a reply ────────────────────────────────────▶ outcome
-//! a call that wraps a native command ───────┘     └─ a handle ─▶ AwaitingMemory ─▶ Fetching … ─┬─▶ outcome
+//! a call that wraps a native command ───────┘     └─ a handle ─▶ Queued ──────────▶ Fetching … ─┬─▶ outcome
 //!                             BackingOff ◀── a read whose reply is no longer, or not yet, held ─┘
 //! ```
 //!

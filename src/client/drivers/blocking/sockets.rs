@@ -145,10 +145,10 @@ impl Sockets {
         }
     }
 
-    /// Performs the I/O for a readiness event, and reports the results to `core`.
+    /// Performs the I/O for a readiness event, and reports the results to `core`, which must own the event's socket.
     ///
     /// # Panics
-    /// If the event belongs to another core.
+    /// May panic if the event belongs to another core.
     pub fn handle(&mut self, ready: Readiness, core: &mut impl Machine, now: Time) {
         let Readiness { token, flags, .. } = ready;
         if !self.finish_connect(token, flags, core, now) {

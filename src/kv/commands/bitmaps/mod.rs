@@ -97,7 +97,7 @@ impl BitmapRange {
         }
     }
 
-    /// Returns the span's first and last bit in a value of `length` bytes; `None` if the span is empty.
+    /// Returns the range's first and last bit in a value of `length` bytes; `None` if the range is empty.
     fn first_and_last_bit(self, length: usize, range_of: RangeResolver) -> Option<(usize, usize)> {
         if self.in_bits {
             return range_of(self.bounds, length * 8);

@@ -194,7 +194,7 @@ fn only_removes_keys(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 }
 
 /// Executes requests and appends their replies to `receipt`, stopping at a limit error. Returns the requests that may
-/// write; a per-group step records those in `space.usage` instead. `is_final`: the caller will not roll back.
+/// write; a per-group step records those in `space.key_usage` instead. `is_final`: the caller will not roll back.
 pub(crate) fn run_requests(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],

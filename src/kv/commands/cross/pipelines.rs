@@ -67,7 +67,7 @@ pub(crate) fn release_lock(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Rep
     Ok(())
 }
 
-/// Handles `IN`: lets the call use the keys locked by pipeline `nonce`. The caller must leave the slot afterwards.
+/// Handles `IN`: lets the call use the keys locked by pipeline `nonce`. The caller must revoke the access afterwards.
 pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
     if try_use_pipeline_lock(space, nonce) || is_planted(PlantedBug::LapsedClaimEntered) {
         Ok(())

@@ -338,7 +338,7 @@ impl PrepareRecord {
         let (transaction, lease_end_ms) = (Transaction::take(bytes)?, take_word(bytes)?);
         let context = ExecutionContext::decode(bytes)?;
         let writes = take_argument(bytes)?.to_vec();
-        // The record's zero padding decodes as an empty list of parts.
+        // The record's zero padding decodes as an empty `writes_by_slot`.
         let writes_by_slot = take_argument(bytes).unwrap_or_default().to_vec();
         Some(Self {
             transaction,

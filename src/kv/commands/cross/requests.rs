@@ -70,7 +70,7 @@ pub(super) fn request_from_slot(
     Ok(response)
 }
 
-/// Like [`request`], but returns an error reply as a normal response.
+/// Like [`request_from_slot`], but returns an error reply as a normal response.
 pub(super) fn request_verbatim(
     space: &mut Keyspace<'_>,
     slot: Slot,

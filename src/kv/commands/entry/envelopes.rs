@@ -45,7 +45,7 @@ pub(super) fn run_step(
             };
             primary::try_commit(space, proposal(header), locks_primary, work, reply)
         }
-        StepCall::Stage(header, requests, extent) => {
+        StepCall::Hold(header, requests, extent) => {
             participant::prepare(space, &proposal(header), requests, extent, reply)
         }
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {

@@ -232,7 +232,7 @@ fn run_unwrapped(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) ->
         _ => Call::resolve(space, args).run_with_dispatcher(run_command, space, reply),
     };
     if !(space.is_undoable() && outcome.as_ref().is_err_and(Failure::is_limit)) {
-        // Drop the pipeline lock's restrictions before serving blocked clients, which may use any key of the slot.
+        // A blocked client may use any key of the slot, so it must not bypass other clients' locks or reservations.
         space.tables().revoke_access_if_shared();
         space.key_usage.lock_requester.priority = None;
         blocking::serve_waiters(space);

@@ -18,7 +18,7 @@ pub(super) struct GeoQuery<'a> {
     pub(super) unit: f64,
     pub(super) is_ascending: Option<bool>,
     pub(super) results_max: Option<usize>,
-    /// Whether `ANY` was given: the search stops at `count` members, even if they are not the nearest.
+    /// Whether `ANY` was given: the search stops at `results_max` members, even if they are not the nearest.
     pub(super) has_any_option: bool,
     pub(super) reply_options: ReplyOptions,
     /// Where the result is stored instead of being returned.

@@ -226,7 +226,7 @@ impl AxisInterval {
         ([columns, rows], distances.fold(0.0, f64::max))
     }
 
-    /// Returns whether the extent lies within the centre's cell and its two neighbours, without wrapping around.
+    /// Returns whether the interval lies within the centre's cell and its two neighbours, without wrapping around.
     fn fits_neighbours(&self, bits: u32) -> bool {
         let Range { start, end } = self.axis.edges(self.neighbour_cell(0, bits), bits);
         start - (end - start) <= self.low && self.high <= end + (end - start)

@@ -31,7 +31,7 @@ impl TtlForm {
         })
     }
 
-    /// Returns the unit of the time that this command takes.
+    /// Returns the form of the expiry argument that this command takes.
     pub(crate) const fn for_command(id: Id) -> Self {
         match id {
             Id::EXPIRE | Id::HEXPIRE | Id::SETEX => Self::InSeconds,

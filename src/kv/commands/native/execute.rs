@@ -5,13 +5,12 @@
 //! says so. The session remembers it, so a copy of the command that comes late is answered the same and
 //! not executed, even if the slot has come back by then.
 //!
-//! **That is why sessions do not move with slots.** A session is opened in one group, and the fate of each
-//! of its numbers is decided once, by that group's log: executed, and the result remembered there; or
-//! `WrongSlot`, for good. A client that is told `WrongSlot` knows that the command did not happen and never
-//! will under this number, and may give it a new number in its session with the slot's new owner. One that
-//! was told nothing asks the same group again under the same number, and gets the first result wherever the
-//! slot is now. So a command is executed at most once without the new owner knowing what the old one
-//! remembers.
+//! **That is why sessions do not move with slots.** A session is opened in one group, and the outcome of each sequence
+//! number is decided once, by that group's log: executed, and the result remembered there; or `WrongSlot`, for good. A
+//! client that is told `WrongSlot` knows that the command did not happen and never will under this number, and may give
+//! it a new number in its session with the slot's new owner. A client that got no answer retries in the same group
+//! under the same number, and gets the first result wherever the slot is now. So a command is executed at most once
+//! without the new owner knowing what the old one remembers.
 //!
 //! An expired key counts as absent. A put clears a key's TTL; an append or an increment keeps it.
 

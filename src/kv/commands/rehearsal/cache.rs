@@ -147,6 +147,6 @@ impl KeyValues {
 
 impl fmt::Debug for KeyCopyCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CopyCache").field("memory", &self.memory_bytes()).finish_non_exhaustive()
+        f.debug_struct("KeyCopyCache").field("memory", &self.memory_bytes()).finish_non_exhaustive()
     }
 }

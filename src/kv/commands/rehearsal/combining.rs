@@ -4,10 +4,10 @@
 //! | command | runs |
 //! |---|---|
 //! | `RENAME`, `COPY` | on placeholders; the value goes from slot to slot |
-//! | one that stores what it makes of one slot, such as `ZRANGESTORE` | in that slot's scratch copy |
-//! | intersections and differences | here, on the smallest or first source and what the others have of its members |
-//! | `SORT` with `LIMIT` and no weights | there for the choice of elements, and here for their patterns |
-//! | all others | here |
+//! | one that stores a result computed from one slot, such as `ZRANGESTORE` | in that slot's scratch copy |
+//! | intersections and differences | at the gateway, on the members of the smallest or first source |
+//! | `SORT` with `LIMIT` and no weights | selection in the source's slot, patterns at the gateway |
+//! | all others | at the gateway |
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::{Scope, database_of};

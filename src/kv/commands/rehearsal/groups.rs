@@ -108,7 +108,7 @@ impl ClockSample {
 }
 
 impl Participants {
-    /// Creates the participant set for a new attempt. `number`: the count of earlier attempts.
+    /// Creates the participant set for a new attempt. `retries`: the count of earlier attempts.
     pub(super) fn new(link: GatewayLink, config: RehearsalConfig, retries: u32) -> Self {
         let last_copy_id = content_hash::of_words(config.nonce, &[retries.into()]);
         let (by_slot, written, timestamp, write_bytes, is_stale) = Default::default();
@@ -341,7 +341,7 @@ struct QueryBatch {
 }
 
 impl QueryBatch {
-    /// Returns whether the slot is told to keep its scratch copy after the current read.
+    /// Returns whether the slot is told to keep its scratch copy after the current request.
     const fn keeps_scratch_copy(&self) -> bool {
         self.header.keep_copy || self.header.has_more
     }

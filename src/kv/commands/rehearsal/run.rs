@@ -100,7 +100,7 @@ pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
     State::new_scratch(LogContext { rules, now_ms, ..LogContext::default() })
 }
 
-/// Creates a keyspace on the gateway's temporary tables, which may grow by `room` bytes.
+/// Creates a keyspace on the gateway's temporary tables, which may grow by `budget` bytes.
 pub(super) fn keyspace_on(state: &mut State, dispatcher: Handler, budget: usize) -> Keyspace<'_> {
     let before = state.tables.memory();
     let allowance = SizeLimit { bytes_max: before.saturating_add(budget as u64), is_hard: true };

@@ -172,7 +172,7 @@ impl QueryHandler<'_> {
                 describe_key(space, key, number(bytes_max)?)
             }
             [QUERY_CHECK_KEY, key] => {
-                wait_for_log(space, key);
+                check_read_expiry(space, key);
                 describe_key(space, key, 0)
             }
             [CHECK_WATCH, key, sign] => {
@@ -314,7 +314,7 @@ fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
 }
 
 /// Checks the key and its fields for expiry by the read's clock. If any expired, the read waits for the log to catch up.
-fn wait_for_log(space: &Keyspace<'_>, key: &[u8]) {
+fn check_read_expiry(space: &Keyspace<'_>, key: &[u8]) {
     let (slot, tables) = (space.slot, space.tables());
     for (_, entry) in tables.find_in_dbs(slot, key).filter(|it| !tables.is_expired(slot, it.1)) {
         entry.collection().map(|collection| space.without_expired_fields(key, collection, None));

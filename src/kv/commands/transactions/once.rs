@@ -17,10 +17,11 @@
 //!
 //! A command that meets a limit of Sunstar's own is undone, and is not remembered either.
 //!
-//! Across slots a blocking command cannot wait here, so its gateway tries it whenever a key is ready, with `?` behind the sequence
-//! until the timeout. Such a try that finds nothing replies null and is not remembered. The last one remembers the null array.
+//! Across slots a blocking command cannot wait here, so its gateway tries it whenever a key is ready, with `?` after
+//! the sequence until the timeout. Such a try that finds nothing replies null and is not remembered. The last one
+//! remembers the null array.
 //!
-//! A record holds the newest 128 sequences and 64 KiB; what is dropped raises the floor. It is removed when its token
+//! A record holds the newest 128 sequences and 64 KiB; evicting a reply raises the floor. It is removed when its token
 //! expires; from then on the token's timestamp alone gives: `-SESSION_EXPIRED`, and nothing is executed.
 
 use std::borrow::Cow;

@@ -70,7 +70,7 @@ fn bare_header() -> Vec<u8> {
     snapshot_bytes()[..48].to_vec()
 }
 
-/// Returns the header record, followed by a record that all slots are served.
+/// Returns the header record, followed by a record that marks all slots as served.
 fn header_records() -> Vec<u8> {
     [bare_header(), served(0, 16_383)].concat()
 }

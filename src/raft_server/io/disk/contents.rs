@@ -39,7 +39,7 @@ struct CachedLog {
     trim_index: Index,
 }
 
-/// A log whose entries from `next_index` to `last` must still be rewritten to free old segments.
+/// A log whose entries from `next_index` to `last_index` must still be rewritten to free old segments.
 struct PendingCopy {
     log: GroupId,
     next_index: Index,

@@ -24,8 +24,8 @@ use super::spares::SpareSegments;
 use crate::io::timers::{Sleep, sleep};
 use crate::parts::{Record, StorageError, StoredLog};
 
-/// The minimum bytes of old entries that a write may rewrite to free segments. So few bytes add little latency.
-const REWRITE_BYTES_MIN: u64 = 64 << 10;
+/// The minimum budget, in bytes, that each write has for rewriting old entries. So few bytes add little latency.
+const REWRITE_BUDGET_MIN: u64 = 64 << 10;
 /// How often an idle log polls the creation of the segment that it has requested.
 const SPARE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -182,7 +182,7 @@ impl Journal {
         // Rewriting must free segments faster than new records fill them, so both the byte budget and the number of
         // rounds (one segment each) are twice the staged size.
         let bytes = self.wal.staged_bytes() as u64;
-        let mut budget = (2 * bytes).max(REWRITE_BYTES_MIN.min(segment_bytes / 8));
+        let mut budget = (2 * bytes).max(REWRITE_BUDGET_MIN.min(segment_bytes / 8));
         for _ in 0..=2 * bytes / segment_bytes {
             if !self.spares.reserve.is_low(&self.wal) {
                 self.contents.stage_copies(&mut self.wal, &mut budget);

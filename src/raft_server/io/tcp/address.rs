@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// Checks that `address` is `host:port`, without resolving it. The error says what is wrong, and what is right.
+/// Checks that `address` is `host:port`, without resolving it. The error says what is wrong, and gives the expected form.
 pub(super) fn check_syntax(address: &str) -> Result<(), String> {
     check_host_and_port(address).map_err(|flaw| {
         format!("{flaw}: it must be a host and a port, such as db1:7000, 10.0.0.1:7000 or [fd00::1]:7000")

@@ -60,7 +60,7 @@ pub(super) enum DecodedPacket {
 pub(super) struct Decoder {
     stage: DecodeStage,
     header: [u8; HEADER_BYTES],
-    /// The number of bytes of `head` received so far. A complete header has already been verified.
+    /// The number of bytes of `header` received so far. A complete header has already been verified.
     header_bytes: usize,
     body: Vec<u8>,
 }

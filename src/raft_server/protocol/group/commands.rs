@@ -188,7 +188,7 @@ impl Commands {
 
     /// Dequeues the next batch, to propose it in `lane` and `term`. Returns the attempt number and the entry's payload.
     pub(super) fn send(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
-        let (_, mut batch) = self.unsent.pop_first().expect("`next_draft` has found one");
+        let (_, mut batch) = self.unsent.pop_first().expect("`next_payload` has found one");
         self.attempt_count += 1;
         self.last_batch_size = (batch.payload.len().min(BATCH_TARGET_BYTES), batch.replies.len());
         let ticket = ProposalId { origin: self.proposer_id, attempt: self.attempt_count };

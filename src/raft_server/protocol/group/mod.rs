@@ -1,7 +1,7 @@
 //! One server's lifecycle: it loads or discovers its group, runs a replica, and stops.
 //!
 //! ```text
-//!   Loading ──empty──▶ Discovering ─found─▶ Initializing ─durable▶ Running ──stop, failure──▶ ShuttingDown
+//!   Loading ──empty──▶ Discovering ─found─▶ Initializing ─durable▶ Running ──stop, failure──▶ Stopping
 //!      └──────────────────────stored─────────────────────────────────▲
 //! ```
 //! Commands and reads are accepted in every stage before the last, and wait for the replica.

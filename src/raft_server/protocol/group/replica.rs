@@ -360,7 +360,7 @@ impl Replica {
         for round in lane.output.reads_failed.drain(..) {
             desk.reads.requeue(round, retry_at);
         }
-        // Only a rejection is final here. Successful and unknown proposals are answered when they appear in the log.
+        // Only a rejection is handled here, by a retry. Other proposals are answered when they appear in the log.
         for (attempt, outcome) in lane.output.outcomes.drain(..) {
             if let Outcome::Rejected(_) = outcome {
                 desk.commands.requeue(attempt, retry_at);

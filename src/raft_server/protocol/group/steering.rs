@@ -117,7 +117,8 @@ impl Replica {
         (0..self.lanes.len()).for_each(|at| self.move_leader(context, at));
         self.answer_waiters(context);
         if context.now >= self.steering.ask_at && self.needs_group_info(own) {
-            (self.steering.ask_at, self.steering.has_doubts) = (context.after_timeouts(1), false);
+            (self.steering.ask_at, self.steering.suspects_removal) =
+                (context.after_timeouts(1), false);
             for (node, _) in self.newest_roster().members.all().filter(|&(node, _)| node != own) {
                 context.outbox.send(node, self.id, &HostMsg::Discover { join: false });
             }
@@ -141,8 +142,7 @@ impl Replica {
         let is_settled =
             merged == logged && steps.iter().all(Option::is_none) && self.members_converged();
         for (lane, target) in self.lanes.iter_mut().zip(steps) {
-            // Wait until the lane's configuration entry is merged. Until then the requested members may be stale, and
-            // undo it.
+            // Wait until the lane's configuration entry is merged, because an older roster would undo that configuration.
             let point = self.merge.point(lane.log).expect("every lane takes part");
             if let Some(target) = target.filter(|_| point.index >= lane.raft.configuration_index())
             {
@@ -181,7 +181,9 @@ impl Replica {
     fn needs_group_info(&self, own: NodeId) -> bool {
         let is_leaderless = self.lanes.iter().any(|lane| lane.raft.leader().is_none());
         !self.steering.is_removed
-            && (self.steering.has_doubts || is_leaderless || !self.newest_roster().has_member(own))
+            && (self.steering.suspects_removal
+                || is_leaderless
+                || !self.newest_roster().has_member(own))
     }
 
     pub(super) fn membership_deadline(&self, context: &Context) -> Time {

@@ -1,7 +1,7 @@
 //! Moves a snapshot to a follower that lacks entries which its leader no longer has.
 //!
 //! ```text
-//!   leader ──Offer──▶ follower ──Fetch(n)──▶ leader ──Chunk(n)──▶ follower ──Fetch(n + 1)──▶ …
+//!   leader ──SnapshotOffer──▶ follower ──FetchChunk(n)──▶ leader ──Chunk(n)──▶ follower ──FetchChunk(n + 1)──▶ …
 //! ```
 //! The follower pulls, so it sets the pace, and a lost frame costs only a repeated fetch. Raft repeats the offer until
 //! the follower has caught up, so either side may abandon a transfer silently. A side with a slow link or state machine

@@ -180,7 +180,7 @@ fn an_aborted_snapshot_is_freed_incrementally() {
     while follower.restored_bytes(G1) < pieces[pieces.len() - 1].0 {
         follower.run_turn();
     }
-    // The leader of another term starts sending its own snapshot.
+    // A vote request of a later term ends the old leader's snapshot transfer.
     let vote = PeerBody::Vote { last_index: Index(9), last_term: Term(3), transfer: true };
     follower.receive_batch(NodeId(3), Term(4), &[(G1, vote)]);
     let mut steps = Vec::new();

@@ -28,7 +28,7 @@ const CPU_WAITS_PER_PERIOD: u64 = 8;
 const BATCH_PERIOD_MIN: Micros = Micros(1 << 10);
 /// The longest batching period, and so the longest that a request is delayed.
 const BATCH_PERIOD_MAX: Micros = Micros(1 << 12);
-/// The bytes of requests in one batching period from which they are processed without further delay.
+/// Requests are released without further delay once a batching period has this many bytes of them.
 const BATCH_BYTES_MAX: usize = 4 << 10;
 /// The score gained for a period with requests from several senders. Any other period loses 1, so batching starts if
 /// more than one period in eight has several senders.

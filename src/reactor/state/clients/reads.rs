@@ -81,7 +81,7 @@ impl Reads {
     }
 
     /// Whether all reads queued for the next read-index round tolerate stale data.
-    pub(crate) fn allow_stale_state(&self) -> bool {
+    pub(crate) fn tolerates_stale_state(&self) -> bool {
         let is_provisional =
             |it: Operation<'_>| it.kind == OperationKind::Call && is_provisional_read(it.value);
         frame::trusted_frames(&self.next_round.frames).all(|frame| {

@@ -3,7 +3,7 @@
 //! ```text
 //!  any core ─request──▶ core 0 ──collect──▶ every core: keeps what it holds, gives up the rest
 //!                              ◀──usage────
-//!                              ──Portion──▶ what it holds, what it lacks if that is free, and a part of the rest
+//!                              ───share───▶ what it holds, what it lacks if that is free, and a part of the rest
 //! ```
 //!
 //! No memory is in two places: a core gives up its unused share before it reports, and gets more

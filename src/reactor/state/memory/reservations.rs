@@ -26,8 +26,8 @@ pub(crate) struct Reservation {
     pub last_answer: Option<ReservationStatus>,
     /// The round of memory redistribution among cores that the answer waits for, if any.
     pub round: Option<u64>,
-    /// The deadline for other groups to release memory, and its own expiry time. The deadline outlives the request, so
-    /// that later requests do not wait for the same memory again.
+    /// The deadline for other groups to release memory, and when that deadline is forgotten. The deadline outlives the
+    /// request, so that later requests do not wait for the same memory again.
     pub reclaim_wait: Option<(Time, Time)>,
 }
 

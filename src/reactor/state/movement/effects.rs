@@ -43,8 +43,7 @@ impl MoveEffects {
         self.propose_with(order, false);
     }
 
-    /// Queues a control command for the group's log. If `promised`, a frozen slot waits for it, so it is logged even on
-    /// a full disk.
+    /// Queues a control command for the group's log. If `promised`, it is logged even on a full disk.
     pub(super) fn propose_with(&mut self, order: &Order<'_>, promised: bool) {
         let mut frame = Vec::new();
         order.encode(&mut frame);

@@ -23,15 +23,15 @@ const INITIAL_RESERVATION_MIN: u64 = 256;
 pub(crate) struct Budget {
     memory_bytes: u64,
     log_bytes: u64,
-    /// The most bytes of `log` that one slot may take.
+    /// The most bytes of `log_bytes` that one slot may take.
     log_bytes_per_slot: u64,
     /// The initial reservation of every incoming slot.
     initial_bytes: u64,
 }
 
 impl Budget {
-    /// Creates the capacity from `memory`, the unused bytes that every member has reserved, and `segment`, the size of
-    /// a log segment or 0 if no disk space may be reserved.
+    /// Creates the capacity from `memory_bytes`, the unused bytes that every member has reserved, and `segment`, the
+    /// size of a log segment or 0 if no disk space may be reserved.
     pub(crate) const fn new(memory_bytes: u64, segment: u64) -> Self {
         let log_bytes = segment / IMPORT_LOG_SPACE_DIVISOR;
         let first = log_bytes / CONCURRENT_SLOTS;

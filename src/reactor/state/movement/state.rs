@@ -69,7 +69,8 @@ pub(crate) struct GroupState {
     gained_slots: Moves,
     /// The slots that the epoch takes from the group, each with its new owner.
     lost_slots: Moves,
-    /// The destination and epoch of each slot's last handover, for slots not served here since the epoch began.
+    /// The destination and epoch of the last freeze of each slot that was not served here when the epoch began, and has
+    /// not been thawed.
     past_freezes: Moves,
     /// Set while slot moves are halted, from a forced recovery or a reconciliation until the slots are reassigned.
     halt: Option<MigrationHalt>,

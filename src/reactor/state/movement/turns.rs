@@ -3,7 +3,7 @@
 //! One group may give slots to a thousand others, and exports only a few dozen at a time.
 //!
 //! ```text
-//!  new owner ── Pull ──▶ no place is free ── Queued ──▶ it asks no more
+//!  new owner ── Pull ──▶ no place is free ── SlotQueued ──▶ it asks no more
 //!            ◀── Offer ── places are free, and are kept for it
 //!            ── Pull ──▶ export
 //! ```

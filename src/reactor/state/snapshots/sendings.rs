@@ -92,7 +92,7 @@ struct Transfer {
     is_stream_done: bool,
     /// The chunks that the follower is not known to have, in order, without gaps up to `produced_bytes`.
     chunks: VecDeque<Unacked>,
-    /// How many of `pieces`, from the first on, are in flight as far as is known.
+    /// How many of `chunks`, from the first on, are in flight as far as is known.
     sent_count: usize,
     /// The offset of the last gap that the follower reported and that was resent. Every chunk after a lost one brings
     /// the same report, so it is resent only once.

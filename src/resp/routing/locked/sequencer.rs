@@ -133,7 +133,7 @@ impl Sequencer {
         reply: CallResult,
     ) -> i64 {
         let SequencerCall::ReadWithAge(at) = call else {
-            unreachable!("`take` hands back no other: {call:?}")
+            unreachable!("`handle_outcome` hands back no other: {call:?}")
         };
         let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
         let lookups =

@@ -16,7 +16,7 @@ use crate::routing::state::{MultiStep, Router};
 #[derive(Debug, Default)]
 struct KeyCheck {
     has_waited: bool,
-    /// The position of the first key that has an element, or an error that the next attempt will report.
+    /// The position of the first key that has an element, or whose read gave an error that the next attempt will report.
     first_ready: Option<u32>,
     error: Option<Failure>,
 }

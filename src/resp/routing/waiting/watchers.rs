@@ -158,7 +158,7 @@ pub(crate) fn handle_watcher_outcome(
             watcher.outcome = Some(outcome);
             cx.outbox.runnable.push_back(connection);
             if let Some(guest) =
-                state.blocking.in_group.as_mut().filter(|it| it.queue_rank.is_some())
+                state.blocking.in_group.as_mut().filter(|it| it.join_request.is_some())
             {
                 guest.cancel.get_or_insert(Cancel::Timeout);
                 cx.calls.client.hurry(guest.step_ticket as u64, true);

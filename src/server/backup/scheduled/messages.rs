@@ -18,7 +18,7 @@ pub(super) const WORKER_SUBCOMMAND: &str = "backup-worker";
 /// How long the cluster, the store or the worker may be unresponsive. Equals the default of `sunstar ctl backup`.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// An operation that the worker performs on a backup location; see [`Stores`](sunstar_admin::Stores).
+/// An operation that the worker performs on a backup location; see [`BackupStores`](sunstar_admin::BackupStores).
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Operation {
     Name,

@@ -5,7 +5,7 @@
 //!
 //! The commands are not sent to the target. It expires keys by itself, so a key that the log renews later would be
 //! gone; commands may span groups; and a rejected log must leave the target unchanged. They run in a state machine in
-//! this process instead (`replay.rs`), whose clock is frozen, as Redis' does while it loads.
+//! this process instead (`replay.rs`), whose clock is frozen: as when Redis loads a log, nothing expires.
 //!
 //! ```text
 //! commands ─▶ the names of their keys

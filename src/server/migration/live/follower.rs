@@ -412,7 +412,7 @@ impl Follower<'_> {
                         "its stream of writes has stalled".to_owned(),
                     ));
                 }
-                // Never regress the import's phase: expiry advances the offset even while Redis rejects writes.
+                // Lag alone does not lower the phase, because expiry advances the offset even while Redis rejects writes.
                 self.enter_phase(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
             }
             self.update_phase(goal, started);

@@ -1,7 +1,8 @@
 //! The entries that were acknowledged lately, and still have their rows in the group's tables.
 //!
-//! Removing a row rewrites a block in each table, their summaries and a count. So an acknowledgement only adds its ID to
-//! this short list, which hides the row from all readers. The rows of a full list go together, and mostly share their blocks.
+//! Removing a row rewrites a block in each table, their summaries and a count. So an acknowledgement only adds its ID
+//! to this short list, which hides the row from all readers. The rows of a full list are removed together, and mostly
+//! share their blocks.
 
 use sunstar_rdb::StreamId;
 

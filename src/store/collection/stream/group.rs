@@ -91,7 +91,7 @@ impl Collection<'_> {
             TableLayout::Plain
         };
         let group = Group { last_id, entries_read, number, table_layout, ..Group::decode(&[]) };
-        if group.has_time_index() && last_id == StreamId::ZERO {
+        if group.is_time_searchable() && last_id == StreamId::ZERO {
             self.mark_untrimmable(&[], StreamId::MAX);
         }
         // This permanent record ensures that the stream's last element has the highest group number in use.
@@ -110,7 +110,7 @@ impl Collection<'_> {
         GROUP_DIRECTORY.put_numbers(
             self,
             name,
-            &numbers[..7 + usize::from(group.has_time_index())],
+            &numbers[..7 + usize::from(group.is_time_searchable())],
         );
     }
 
@@ -182,7 +182,7 @@ impl Group {
     }
 
     /// Returns whether the group's pending entries can be searched by delivery time.
-    pub const fn has_time_index(&self) -> bool {
+    pub const fn is_time_searchable(&self) -> bool {
         matches!(self.table_layout, TableLayout::TimeSearchable)
     }
 
@@ -232,7 +232,7 @@ fn encode_optional(number: Option<u64>) -> u64 {
 
 pub(super) fn needs_version_6(record: Element<'_>) -> bool {
     match (group_of(record), record.name[TYPE_OFFSET]) {
-        (0, 0) => Group::decode(record.value).has_time_index(),
+        (0, 0) => Group::decode(record.value).is_time_searchable(),
         (group, topic) => group == 0 || topic > Tag::ByTime as u8,
     }
 }

@@ -79,7 +79,7 @@ impl Group {
     ) -> Box<dyn Iterator<Item = (StreamId, Delivery)> + 'a> {
         let with_delivery = move |id| Some((id, self.delivery(stream, id)?));
         let [ms, sequence] = first.parts();
-        match (owner, time_ms.filter(|_| self.has_time_index())) {
+        match (owner, time_ms.filter(|_| self.is_time_searchable())) {
             (None, None) => Box::new(self.pending_from_id(stream, first)),
             (Some(owner), None) => {
                 Box::new(self.pending_ids(stream, owner, first).filter_map(with_delivery))
@@ -144,7 +144,7 @@ impl Group {
         stream: &'a Collection<'a>,
     ) -> Box<dyn Iterator<Item = (StreamId, u64)> + 'a> {
         assert!(self.is_sorted_by_time(), "the caller has had it sorted");
-        if !self.has_time_index() {
+        if !self.is_time_searchable() {
             let rows = self.time_table().rows_from(stream, [0; 4]);
             return Box::new(rows.map(|[time_ms, _, ms, seq]| (StreamId::new(ms, seq), time_ms)));
         }
@@ -165,7 +165,7 @@ impl Group {
 
     /// Returns the total number of pending entries. The version 5 layout needs a sum over all consumers.
     pub fn pending_count(&self, stream: &Collection<'_>) -> u64 {
-        if self.has_time_index() {
+        if self.is_time_searchable() {
             let acknowledged = self.deferred_acks(stream);
             let rows = self.inserted_rows.wrapping_sub(acknowledged.removed_rows);
             return rows.saturating_sub(acknowledged.count() as u64);
@@ -199,7 +199,7 @@ impl Group {
         stream: &'a Collection<'a>,
         key: [u64; 3],
     ) -> Box<dyn Iterator<Item = [u64; 3]> + 'a> {
-        if !self.has_time_index() {
+        if !self.is_time_searchable() {
             return Box::new(self.consumer_table().rows_from(stream, key));
         }
         Box::new(self.timed_consumer_table().rows_from(stream, key).map(|it| [it[0], it[1], it[2]]))
@@ -210,7 +210,7 @@ impl Group {
     }
 
     fn deferred_acks<'a>(&self, stream: &'a Collection<'_>) -> DeferredAcks<'a> {
-        if !self.has_time_index() {
+        if !self.is_time_searchable() {
             return DeferredAcks::default();
         }
         DeferredAcks::decode(self.section(Tag::Acknowledged).get(stream, &[]).unwrap_or_default())
@@ -218,7 +218,7 @@ impl Group {
 
     fn id_table(&self) -> RowTable<2, 6> {
         let ages = AgeSummary { section: self.section(Tag::ByIdSummary), row_age: delivery_age };
-        let age_summary = self.has_time_index().then_some(ages);
+        let age_summary = self.is_time_searchable().then_some(ages);
         RowTable { section: self.section(Tag::ById), age_summary }
     }
 
@@ -253,7 +253,7 @@ impl Group {
 
     /// Acknowledges `ids` and returns how many were pending. The group's own record does not change.
     pub fn acknowledge(mut self, stream: &mut Collection<'_>, ids: &[StreamId]) -> usize {
-        if self.has_time_index() && ids.len() <= DEFERRED_IDS_PER_ACK_MAX {
+        if self.is_time_searchable() && ids.len() <= DEFERRED_IDS_PER_ACK_MAX {
             return self.defer_acks(stream, ids);
         }
         let mut count = 0;
@@ -277,7 +277,7 @@ impl Group {
 
     /// Converts a group from the version 5 layout to `TableLayout::TimeSearchable`, if it has few pending entries.
     pub fn make_searchable_if_small(&mut self, stream: &mut Collection<'_>) {
-        if self.has_time_index()
+        if self.is_time_searchable()
             || self.id_table().section.rank_range(stream).len() > LAYOUT_UPGRADE_BLOCKS_MAX
         {
             return;
@@ -343,7 +343,7 @@ impl Group {
                 };
                 cursor.set(stream, new);
                 removed.extend(new.is_none().then_some(id));
-                if self.has_time_index() {
+                if self.is_time_searchable() {
                     self.inserted_rows = self.inserted_rows.wrapping_add(old.is_none().into());
                     push_row_change(&mut dated, [old, new].map(|row| row.map(timed_consumer_row)));
                 } else {
@@ -367,7 +367,7 @@ impl Group {
     }
 
     fn add_removed_count(&self, stream: &mut Collection<'_>, count: usize) {
-        if self.has_time_index() {
+        if self.is_time_searchable() {
             let mut acknowledged = self.deferred_acks(stream);
             acknowledged.removed_rows = acknowledged.removed_rows.wrapping_add(count as u64);
             let record = acknowledged.encode_with_acks(&[]);

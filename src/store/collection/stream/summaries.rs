@@ -22,7 +22,7 @@ pub(super) type SummaryTable = RowTable<3, 5>;
 type RowIter<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
 
 impl SummaryTable {
-    /// Creates a summary table, whose last columns hold a delivery time and serial number.
+    /// Creates a table whose last two columns hold a delivery time and serial number, with a summary of its own.
     pub(super) fn with_age_columns(section: RecordSection) -> Self {
         let age_summary = section
             .summary_section()

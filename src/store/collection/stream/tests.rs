@@ -110,7 +110,7 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
             }
             compare_pending(&stream, group, &model, random);
         }
-        assert_eq!(group.has_time_index(), seed != 2);
+        assert_eq!(group.is_time_searchable(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
         let remaining = stream.len() - NAME_PAGES.rank_range(&stream).len();

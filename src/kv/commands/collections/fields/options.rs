@@ -104,12 +104,12 @@ impl<'a> FieldOptions<'a> {
                 (b"FNX" | b"FXX", true) => options.fields_exist = Some(name == b"FXX"),
                 (b"NX" | b"XX", true) if options.key_exists.is_some() => return Err(SYNTAX),
                 (b"NX" | b"XX", true) => options.key_exists = Some(name == b"XX"),
-                (b"KEEPTTL", true) => *options.unset_ttl(sets)? = Some(TtlChange::Keep),
-                (b"PERSIST", false) => *options.unset_ttl(sets)? = Some(TtlChange::Persist),
+                (b"KEEPTTL", true) => *options.vacant_ttl(sets)? = Some(TtlChange::Keep),
+                (b"PERSIST", false) => *options.vacant_ttl(sets)? = Some(TtlChange::Persist),
                 _ => {
                     let until =
                         TtlForm::from_option(&name).ok_or_else(|| unknown_argument(word))?;
-                    let lifetime = options.unset_ttl(sets)?;
+                    let lifetime = options.vacant_ttl(sets)?;
                     let time =
                         words.split_off_first().ok_or(static_error("ERR missing expire time"))?;
                     let deadline = parse_time(space, until, time, args[0])?;
@@ -124,7 +124,7 @@ impl<'a> FieldOptions<'a> {
     }
 
     /// Returns the TTL option for assignment. Fails if an earlier option has already set it.
-    const fn unset_ttl(&mut self, sets: bool) -> Result<&mut Option<TtlChange>, Failure> {
+    const fn vacant_ttl(&mut self, sets: bool) -> Result<&mut Option<TtlChange>, Failure> {
         match self.ttl_change {
             None => Ok(&mut self.ttl_change),
             Some(_) if sets => Err(static_error(

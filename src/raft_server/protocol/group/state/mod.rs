@@ -1,4 +1,4 @@
-//! The structs that make up a replica's state. Their logic is in the parent directory's modules of the same names.
+//! The structs that make up a replica's state. Their logic is in the parent directory's corresponding modules.
 
 pub(super) mod applying;
 pub(super) mod snapshots;

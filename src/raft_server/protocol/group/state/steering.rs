@@ -19,7 +19,7 @@ pub(crate) struct MembershipState {
     pub was_listed: bool,
     pub is_removed: bool,
     /// Whether a request has failed in a way that suggests this server was removed from the group without being notified.
-    pub has_doubts: bool,
+    pub suspects_removal: bool,
     /// The earliest time to ask other members for the membership again.
     pub ask_at: Time,
     /// The earliest time to send the membership to a non-member again.
@@ -47,7 +47,7 @@ impl MembershipState {
     }
 
     pub(crate) fn suspect_removal(&mut self) {
-        self.has_doubts = true;
+        self.suspects_removal = true;
     }
 
     pub(crate) fn is_removed(&self) -> bool {

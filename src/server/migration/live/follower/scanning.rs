@@ -177,7 +177,7 @@ impl Follower<'_> {
             self.target.clear(&self.shard.slots, [database])?;
             self.read_database(scan, database.into(), Pass::Writing)?;
         }
-        // Reset the progress count, because these keys were already counted before they were copied again.
+        // Restore the key count, because the recopied keys had already been counted.
         self.status.keys = keys;
         Ok(())
     }
