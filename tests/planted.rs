@@ -1,9 +1,8 @@
-//! Every mistake made on purpose must be found, each within a minute, by a test that has always been there.
+//! An ordinary test must find each planted bug within a minute.
 //!
-//! A process makes one mistake in all it does (`base::planted`), so the suites run as processes: the own tests
-//! of log, merge, state machine and client, and the tests and storms of whole reactors. The first test that fails
-//! has found it, provided that it passes without the mistake. Prints which test that
-//! was, and after how long. The mistakes of Raft have a hunt of their own (`tests/raft/planted.rs`).
+//! A process enables one bug throughout (`base::planted`), so each suite runs as a child process: the unit tests of
+//! log, merge, state machine and client, and the tests of whole reactors. The first test that fails has found the bug,
+//! provided that it passes without it. Raft's bugs have their own hunt (`tests/raft/planted.rs`).
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

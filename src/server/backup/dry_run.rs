@@ -87,7 +87,7 @@ impl DryRun {
         } else if self.state_machine.rules().loads_piece_format_4() {
             "format 5 needs cluster version 5, and format 6 version 6: upgrade all nodes, and raise --cluster-version-max"
         } else {
-            "long values, and long or empty keys, need cluster version 4: upgrade all nodes, and raise --cluster-version-max"
+            "long values, and long or empty keys, need cluster version 4, and formats 5 and 6 the version of that number: upgrade all nodes, and raise --cluster-version-max"
         };
         Failure::general(format!(
             "the cluster cannot take slot {slot} of the backup ({cause}), and is unchanged; {remedy}"

@@ -1,5 +1,7 @@
 //! Detects which data a cluster accepts. Client ports do not report the cluster version, so probes test its rules.
 
+use std::time::Duration;
+
 use sunstar_base::call::call_of;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{ClusterVersion, Slot};
@@ -7,25 +9,52 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Client;
 use sunstar_client::{Answer, ClientError, Command, Rejection, Reply};
 
+use crate::asking::PollTimer;
+
+/// How long a new cluster may take to leave version 1, at which it begins.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Returns the newest cluster version that accepts the same types and sizes as the cluster. Sends only reads.
 ///
-/// A probe that the user has no permission for counts as accepted.
+/// A probe that the user has no permission for counts as accepted, with a warning.
 ///
 /// # Errors
 /// If a read gets no answer.
 pub fn probe_data_types(client: &mut Client) -> Result<ClusterVersion, Failure> {
-    let probes: [(&[&[u8]], _); 3] = [
-        (&[b"LLEN", b"k"], ClusterVersion::SECOND),
-        (&[b"EXISTS", &vec![b'k'; KEY_MAX + 1]], ClusterVersion::THIRD),
-        (&[b"HTTL", b"k", b"FIELDS", b"1", b"f"], ClusterVersion::FOURTH),
-    ];
-    for (args, version_if_refused) in probes {
+    let mut was_denied = false;
+    let version = detect(|args| {
         let (slot, call) = (Slot::of_key(args[1]), &call_of(args));
-        if error_reply(client, Command::CallSlot { slot, call, reads: true })?.starts_with("ERR") {
-            return Ok(version_if_refused);
+        let reply = run_probe(client, Command::CallSlot { slot, call, reads: true })?;
+        was_denied |= reply.is_none();
+        Ok(matches!(reply, Some(Reply::Error(error)) if error.starts_with("ERR")))
+    })?;
+    if was_denied {
+        eprintln!(
+            "warning: the target's cluster version is unknown, because the user lacks +llen +exists +httl or %R~k*. \
+             A cluster below version 5 may refuse data after its keys have been changed"
+        );
+    }
+    Ok(version)
+}
+
+fn detect(
+    mut is_refused: impl FnMut(&[&[u8]]) -> Result<bool, Failure>,
+) -> Result<ClusterVersion, Failure> {
+    let mut timer = PollTimer::with_timeout(STARTUP_TIMEOUT);
+    while is_refused(&[b"LLEN", b"k"])? {
+        if !timer.wait() {
+            return Ok(ClusterVersion::SECOND);
         }
     }
-    Ok(ClusterVersion::NEWEST)
+    // The hash tag sends all probes to one group, since groups adopt a version one by one.
+    let long_key = [&b"k{k}"[..], &vec![b'k'; KEY_MAX]].concat();
+    Ok(if is_refused(&[b"EXISTS", &long_key])? {
+        ClusterVersion::THIRD
+    } else if is_refused(&[b"HTTL", b"k", b"FIELDS", b"1", b"f"])? {
+        ClusterVersion::FOURTH
+    } else {
+        ClusterVersion::NEWEST
+    })
 }
 
 /// Returns the newest cluster version that loads the same backup formats as the cluster. Needs all permissions.
@@ -41,18 +70,31 @@ pub fn probe_backup_formats(client: &mut Client) -> Result<ClusterVersion, Failu
     // rejects the number itself, with an error text that is fixed because replies are replicated state.
     let call = &call_of([&b"LOADSLOT"[..], b"0", &6_u16.to_le_bytes()]);
     let probe = Command::CallSlot { slot: Slot::of_key(b"k"), call, reads: false };
-    let is_fifth = error_reply(client, probe)?.ends_with("reads formats 2 to 5");
-    Ok(if is_fifth { ClusterVersion::FIFTH } else { version })
+    Ok(match run_probe(client, probe)? {
+        Some(Reply::Error(error)) if error.ends_with("formats 2 to 5") => ClusterVersion::FIFTH,
+        _ => version,
+    })
 }
 
-/// Runs `probe`, and returns the text of its error reply. The text is empty if the probe succeeded or was not permitted.
-fn error_reply(client: &mut Client, probe: Command<'_>) -> Result<String, Failure> {
+/// Returns the reply to `probe`, or `None` if the user has no permission for it.
+fn run_probe(client: &mut Client, probe: Command<'_>) -> Result<Option<Reply>, Failure> {
     let ticket = client.submit(probe).map_err(Failure::general)?;
-    match client.wait(ticket).and_then(Answer::into_reply).map(|reply| reply.value) {
-        Ok(Reply::Error(error)) => Ok(error),
-        Ok(_) | Err(ClientError::Rejected(Rejection::Malformed)) => Ok(String::new()),
+    match client.wait(ticket).and_then(Answer::into_reply) {
+        Ok(reply) => Ok(Some(reply.value)),
+        Err(ClientError::Rejected(Rejection::Malformed)) => Ok(None),
         Err(error) => {
             Err(Failure::general(format!("cannot detect the version of the target: {error}")))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_cluster_gets_time_to_adopt_its_version() {
+        let mut refusals = 0..2;
+        assert_eq!(detect(|_| Ok(refusals.next().is_some())).unwrap(), ClusterVersion::NEWEST);
     }
 }
