@@ -24,7 +24,7 @@ BOUND_S = 5
 def start(cluster: Cluster, path: Path, python: Path, password: str = "") -> Process:
     sentinels = " ".join(f"{node.host}:{REDIS_PORT}" for node in cluster.nodes)
     environment = os.environ | {"SENTINELS": sentinels, "PASSWORD": password, "PYTHONDONTWRITEBYTECODE": "1",
-                                "NODE_PATH": str(python.parents[2] / "node_modules")}
+                                "NODE_PATH": str(python.parents[1] / "node_modules")}
     command = [python if path.suffix == ".py" else program({".js": "node", ".rb": "ruby"}[path.suffix]), path]
     with (cluster.folder / f"{path.name}.out").open("w") as output:
         return cluster.spawn(path.name, command, stdout=output, env=environment)

@@ -76,7 +76,7 @@ class Framework:
         self.name, self.output = name, cluster.folder / f"{name}.out"
         environment = os.environ | {"REDIS_URL": f"redis://{cluster[2].host}:{REDIS_PORT}/{database}",
                                     "GROUPS": str(groups), "PYTHONDONTWRITEBYTECODE": "1",
-                                    "NODE_PATH": str(python.parents[2] / "node_modules")}
+                                    "NODE_PATH": str(python.parents[1] / "node_modules")}
         with self.output.open("w") as output:
             self.process = cluster.spawn(name, [python if name.endswith(".py") else program("node"), HERE / name],
                                          stdout=output, env=environment)

@@ -27,7 +27,7 @@ def rate(cluster: Cluster, name: str, database: int, python: Path, seconds: floa
     """Jobs or messages a second."""
     environment = os.environ | {"REDIS_URL": f"redis://{cluster[1].host}:{REDIS_PORT}/{database}", "GROUPS": "1",
                                 "TIMED_SECONDS": str(seconds), "PYTHONDONTWRITEBYTECODE": "1",
-                                "NODE_PATH": str(python.parents[2] / "node_modules")}
+                                "NODE_PATH": str(python.parents[1] / "node_modules")}
     interpreter = python if name.endswith(".py") else program("node")
     process = cluster.spawn(name, [interpreter, HERE / name], stdout=subprocess.PIPE, env=environment)
     output, _ = process.communicate(timeout=seconds + PATIENCE_S)
