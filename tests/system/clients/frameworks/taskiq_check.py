@@ -9,7 +9,9 @@ from taskiq_redis import RedisAsyncResultBackend, RedisStreamBroker
 
 async def work(number: int, count: int) -> int:
     """A round has its own stream, so that a failed one leaves no tasks to the next."""
-    broker = RedisStreamBroker(URL, queue_name=f"tasks-{number}").with_result_backend(RedisAsyncResultBackend(URL))
+    # With a timeout redis-py sends under `wait_for`, which in Python 3.11 can swallow the worker's cancellation.
+    broker = RedisStreamBroker(URL, queue_name=f"tasks-{number}", socket_timeout=None)
+    broker = broker.with_result_backend(RedisAsyncResultBackend(URL))
 
     @broker.task(task_name="square")
     async def square(base: int) -> int:
