@@ -42,6 +42,9 @@ impl Gateway {
     /// Sets the cluster version that is in force, or will be in a moment. The default is the newest version.
     pub fn set_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
+        if self.cx.rules.has_rehearsals() {
+            self.router.coordination.trial_rules.set(self.cx.rules);
+        }
         self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());
         let own = PeerCore { node: self.cx.view.node, core: CoreId(self.cx.settings.core) };
         self.cx

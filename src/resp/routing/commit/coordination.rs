@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_kv::KeyCopyCache;
 
 use super::runaways::ScriptKiller;
@@ -29,6 +29,9 @@ pub(crate) struct Coordination {
     totals: Cell<CrossGroupTotals>,
     /// Whether a group has answered a multi-slot (`ACROSS`) call, which proves that the cluster version supports them.
     pub(crate) supports_multi_slot: Cell<bool>,
+    /// The gateway's latest rules that allow trial runs. In a new cluster the gateway may fall back to version 1 while a
+    /// planned script waits for its commit. Under those rules the script would stop halfway, at its first newer command.
+    pub(crate) trial_rules: Cell<Rules>,
     pub(crate) script_killer: ScriptKiller,
     /// The key copies that trial runs at the gateway share; `cache_charge` accounts for their memory.
     pub(crate) key_copy_cache: KeyCopyCache,
@@ -38,24 +41,17 @@ pub(crate) struct Coordination {
 impl Coordination {
     pub(crate) fn new(settings: &Settings, view: &View, empty_memory_charge: MemoryCharge) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
-        let (
-            conflicts_by_slot,
-            fencing_numbers,
-            clock_offset,
-            last_start_time,
-            totals,
-            supports_multi_slot,
-        ) = Default::default();
         Self {
             timeout: settings.command_timeout,
             random,
-            conflicts_by_slot,
+            conflicts_by_slot: RefCell::default(),
             empty_memory_charge,
-            fencing_numbers,
-            clock_offset,
-            last_start_time,
-            totals,
-            supports_multi_slot,
+            fencing_numbers: RefCell::default(),
+            clock_offset: Cell::default(),
+            last_start_time: Cell::default(),
+            totals: Cell::default(),
+            supports_multi_slot: Cell::default(),
+            trial_rules: Cell::new(Rules::NEWEST),
             script_killer: ScriptKiller::default(),
             key_copy_cache: KeyCopyCache::default(),
             cache_charge: RefCell::default(),

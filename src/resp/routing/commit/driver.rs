@@ -260,14 +260,14 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let &mut Steps { string_max, call_bytes_max, rules, .. } = self.steps;
+        let &mut Steps { string_max, call_bytes_max, .. } = self.steps;
         let setting = RehearsalConfig {
             nonce: it.nonce,
             primary_slot: it.home,
             slot_ranges: ranges.cloned(),
             string_bytes_max: string_max,
             call_bytes_max,
-            rules,
+            rules: self.shared.trial_rules.get(),
             cache: self.shared.key_copy_cache.clone(),
         };
         let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
