@@ -172,10 +172,8 @@ impl Replica {
         while let Some(proposal) = self.requests.queue.pop() {
             self.refuse_all(core, &proposal.waiters, Outcome::NotLeader);
         }
-        let rounds: Vec<Batch> = self.requests.reads.take_all().collect();
-        for round in rounds {
-            self.refuse_all(core, &round.waiters, Outcome::NotLeader);
-        }
+        let reads = self.requests.reads.take_all();
+        self.refuse_all(core, &reads, Outcome::NotLeader);
     }
 
     pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiter], outcome: Outcome) {

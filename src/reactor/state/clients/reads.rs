@@ -158,19 +158,19 @@ impl Reads {
         std::mem::take(&mut self.next_round)
     }
 
-    /// Removes and returns all reads, to refuse them. Raft may still answer their rounds, which is harmless because no
-    /// context is used twice.
-    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Batch> {
-        self.bytes = 0;
-        let asked = self.in_flight.drain(..).map(|(_, round)| round);
-        let confirmed = self.confirmed.drain(..).map(|(_, round)| round);
-        asked.chain(confirmed).chain([std::mem::take(&mut self.next_round)])
+    /// Removes all reads, and returns the unanswered ones to refuse. Raft may still confirm their rounds, which is harmless
+    /// because no context is used twice.
+    pub(crate) fn take_all(&mut self) -> Vec<Waiter> {
+        let unanswered = self.waiters().copied().collect();
+        *self = Self { last_round_id: self.last_round_id, ..Self::default() };
+        unanswered
     }
 
     pub(super) fn waiters(&self) -> impl Iterator<Item = &Waiter> {
         let asked = self.in_flight.iter().map(|(_, round)| round);
         let confirmed = self.confirmed.iter().map(|(_, round)| round);
-        asked.chain(confirmed).chain([&self.next_round]).flat_map(|round| &round.waiters)
+        let rounds = asked.chain(confirmed).chain([&self.next_round]);
+        rounds.flat_map(|round| &round.waiters[round.answered_count..])
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -189,6 +189,13 @@ mod tests {
     use super::*;
     use crate::state::fixtures::pending_request;
 
+    #[test]
+    fn an_answered_read_is_not_refused_with_the_rest_of_its_round() {
+        let (mut reads, waiters) = (Reads::default(), [1, 2].map(pending_request).to_vec());
+        reads.put_back(Batch { waiters, answered_count: 1, ..Batch::default() });
+        assert!(matches!(reads.take_all()[..], [Waiter { request: 2, .. }]));
+    }
+
     /// Raft may still confirm a round after its reads were rejected.
     #[test]
     fn a_late_confirmation_does_not_apply_to_a_newer_round() {
@@ -196,7 +203,7 @@ mod tests {
         reads.push(pending_request(1), b"first");
         let first = reads.due_round_id().expect("one waits");
         reads.start_round(first, None);
-        assert_eq!(reads.take_all().map(|round| round.waiters.len()).sum::<usize>(), 1);
+        assert_eq!(reads.take_all().len(), 1);
         reads.push(pending_request(2), b"second");
         let second = reads.due_round_id().expect("one waits");
         reads.start_round(second, None);
