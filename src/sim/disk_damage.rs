@@ -192,7 +192,7 @@ impl World {
         let Self { nodes, env, shape, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let pending = node.disk.has_pending_damage();
-        let is_intact = node.is_intact();
+        let is_intact = node.is_intact(&env.map);
         let would_restart_intact = is_intact && !pending && node.would_restart_intact(env, shape);
         RepairProgress { is_intact, would_restart_intact, is_voter }
     }

@@ -251,11 +251,14 @@ impl Node {
         Some((process, IoContext { env, disk, admin_responses: replies, now, wall_offset }))
     }
 
-    /// Whether the node is running and none of its replicas may have lost data.
-    pub(super) fn is_intact(&self) -> bool {
-        let process = self.process.as_ref();
-        process
-            .is_some_and(|process| process.cores().all(|core| replicas_are_intact(&core.reactor)))
+    /// Whether the node is running, has each replica that `map` gives it, and none of its replicas may have lost data.
+    /// A replica that was added after its group's founding vanishes with its core's log, so it cannot report the loss.
+    pub(super) fn is_intact(&self, map: &ShardMap) -> bool {
+        let Some(process) = &self.process else { return false };
+        let replicas = || process.cores().flat_map(|core| core.reactor.replicas());
+        let mut groups = map.all_groups().filter(|group| group.members.contains(&self.id));
+        groups.all(|group| replicas().any(|replica| replica.group == group.id))
+            && replicas().all(|replica| replica.is_intact)
     }
 
     /// Whether a restart from the current disk would succeed, with no replica suspecting data loss.
@@ -267,7 +270,7 @@ impl Node {
         (0..).map(CoreId).zip(cores).all(|(core, recovered)| {
             let config = self.config(core, now, shape, map, &superblock);
             let reactor = Reactor::new(now, config, recovered);
-            reactor.is_ok_and(|reactor| replicas_are_intact(&reactor))
+            reactor.is_ok_and(|reactor| reactor.replicas().all(|replica| replica.is_intact))
         })
     }
 
@@ -478,10 +481,6 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
     }
 }
 
-fn replicas_are_intact(reactor: &Reactor) -> bool {
-    reactor.replicas().all(|replica| replica.is_intact)
-}
-
 /// Schedules an event for the disk's next completion.
 fn schedule_disk(node: NodeId, disk: &Disk, out: &mut Environment) {
     if let Some(at) = disk.deadline() {
@@ -493,6 +492,15 @@ fn schedule_disk(node: NodeId, disk: &Disk, out: &mut Environment) {
 mod tests {
     use super::super::world::World;
     use super::*;
+
+    #[test]
+    fn a_node_that_lacks_a_replica_is_not_intact() {
+        let (id, mut world) = (NodeId(1), World::new(7, Spec::small(1, 1)));
+        while !world.nodes[&id].is_intact(&world.env.map) {
+            world.step();
+        }
+        assert!(!world.nodes[&id].is_intact(&World::new(7, Spec::small(1, 2)).env.map));
+    }
 
     #[test]
     fn a_stale_turn_is_ignored_after_a_restart_with_fewer_cores() {
