@@ -105,6 +105,15 @@ impl Cluster {
         pace.wait_for("a node ends that was removed", STOPPED_MAX, has_stopped)?;
         self.nodes.remove(&position);
         self.networks.remove(position);
+        // As an operator would, give another address to the nodes that are still joining through the removed one.
+        let (joiners, members): (Vec<_>, Vec<_>) =
+            self.positions().into_iter().partition(|at| self.nodes[at].is_joining());
+        for joiner in joiners {
+            if self.node(joiner).redirect_join(position, members[0]) {
+                self.node(joiner).kill()?;
+                self.start_node(joiner)?;
+            }
+        }
         Ok(())
     }
 

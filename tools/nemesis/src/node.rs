@@ -107,6 +107,15 @@ impl Node {
         self.is_joining
     }
 
+    /// Points `--join` at the node at `new`, if it names the one at `old`. Returns whether it did.
+    pub(crate) fn redirect_join(&mut self, old: usize, new: usize) -> bool {
+        let names_old = self.server.config().get("join") == Some(&admin_address(old).to_string());
+        if names_old {
+            self.server.config_mut().join_through(admin_address(new));
+        }
+        names_old
+    }
+
     /// It is ready: from now on it must not end by itself.
     pub(crate) fn has_joined(&mut self) {
         self.is_joining = false;
