@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use sunstar_base::{Micros, NodeId, Term, Time};
 
 use super::replication::{AppendAck, AppendRejection, HeartbeatAck};
-use super::state::{Leader, Raft, Role, is_restart_marker};
+use super::state::{EntryId, Leader, Raft, Role, is_restart_marker};
 use super::types::{Forwarded, HardState, Input, Message, MessageBody, Output};
 
 impl Raft {
@@ -100,20 +100,21 @@ impl Raft {
         let Message { from, term, body, .. } = message;
         match body {
             MessageBody::PreVote { last_index, last_term } => {
-                self.handle_pre_vote(from, term, (last_index, last_term), output);
+                let last = EntryId { index: last_index, term: last_term };
+                self.handle_pre_vote(from, term, last, output);
             }
             MessageBody::PreVoteResponse { granted } => {
                 self.handle_pre_vote_response(now, from, term, granted, output);
             }
             MessageBody::Vote { last_index, last_term, .. } => {
-                self.handle_vote(now, from, (last_index, last_term), output);
+                self.handle_vote(now, from, EntryId { index: last_index, term: last_term }, output);
             }
             MessageBody::VoteResponse { granted } => {
                 self.handle_vote_response(now, from, granted, output);
             }
             MessageBody::Append { previous_index, previous_term, commit_index, entries } => {
-                let place = (previous_index, previous_term);
-                self.handle_append(now, from, place, commit_index, entries, output);
+                let previous = EntryId { index: previous_index, term: previous_term };
+                self.handle_append(now, from, previous, commit_index, entries, output);
             }
             MessageBody::AppendResponse { match_index, provisional, partial } => {
                 let ack =
@@ -165,7 +166,7 @@ impl Raft {
             MessageBody::WhoLeads => self.announce_leadership(now, from, output),
             MessageBody::Survey { request } => self.report_state(from, request, output),
             MessageBody::SurveyResponse { request, standing } => {
-                self.handle_recovery_response(now, (from, term), request, standing, output);
+                self.handle_recovery_response(now, from, term, request, standing, output);
             }
         }
     }

@@ -18,7 +18,7 @@
 use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time};
 
 use crate::state::{
-    Candidacy, Leader, LeaderLease, Progress, Raft, ReadRounds, ReadTargets, Role, Tally,
+    Candidacy, EntryId, Leader, LeaderLease, Progress, Raft, ReadRounds, ReadTargets, Role, Tally,
     is_restart_marker, quorum,
 };
 use crate::types::{Bug, Entry, EntryKind, HardState, Message, MessageBody, Output, RoleKind};
@@ -176,11 +176,11 @@ impl Raft {
         &mut self,
         from: NodeId,
         term: Term,
-        (last_index, last_term): (Index, Term),
+        last: EntryId,
         output: &mut Output,
     ) {
         let free = term > self.hard_state.term || self.may_vote_for(from);
-        let granted = free && self.may_vote() && self.log.is_no_newer_than(last_index, last_term);
+        let granted = free && self.may_vote() && self.log.is_no_newer_than(last.index, last.term);
         let mut response = self.message(from, MessageBody::PreVoteResponse { granted });
         if granted {
             response.term = term;
@@ -192,13 +192,13 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        (last_index, last_term): (Index, Term),
+        last: EntryId,
         output: &mut Output,
     ) {
         // Rule: the candidate's log is at least as up-to-date as the voter's (Raft, section 5.4.1). Otherwise a leader
         // could lack committed entries, and overwrite them.
         let shorter = self.config.has_bug(Bug::VotesForShorterLogs);
-        let covered = shorter || self.log.is_no_newer_than(last_index, last_term);
+        let covered = shorter || self.log.is_no_newer_than(last.index, last.term);
         let granted = self.may_vote() && self.may_vote_for(from) && covered;
         if granted && self.hard_state.vote.is_none() {
             self.hard_state.vote = Some(from);

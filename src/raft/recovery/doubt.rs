@@ -253,7 +253,8 @@ impl Raft {
     pub(crate) fn handle_recovery_response(
         &mut self,
         now: Time,
-        (from, term): (NodeId, Term),
+        from: NodeId,
+        term: Term,
         request: u64,
         standing: Standing,
         output: &mut Output,

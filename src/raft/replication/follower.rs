@@ -4,7 +4,7 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{Follower, Raft, Role, persist_entry};
+use crate::state::{EntryId, Follower, Raft, Role, persist_entry};
 use crate::types::{Bug, Configuration, Entry, EntryKind, MessageBody, Output};
 
 impl Raft {
@@ -12,22 +12,22 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        (previous_index, previous_term): (Index, Term),
+        previous: EntryId,
         commit_index: Index,
         entries: Vec<Entry>,
         output: &mut Output,
     ) {
-        if !self.is_well_formed(previous_index, previous_term, &entries) {
+        if !self.is_well_formed(previous, &entries) {
             return;
         }
         if !self.accept_leader(now, from, output) {
             return;
         }
         let committed = self.log.commit_index();
-        if previous_index < committed {
+        if previous.index < committed {
             if self.config.has_bug(Bug::RefusesBelowCommit) {
-                let rejected_index = previous_index.max(self.log.base_index());
-                return self.reject_append(from, rejected_index, previous_term, output);
+                let rejected_index = previous.index.max(self.log.base_index());
+                return self.reject_append(from, rejected_index, previous.term, output);
             }
             // Committed entries always match the leader's. Their terms may be compacted here, and a rejection would
             // make the leader retry for ever (scylla#9552).
@@ -35,14 +35,14 @@ impl Raft {
         }
         // Rule: the entry before the new ones must match. Otherwise two logs could share an entry but differ before it,
         // which violates Log Matching.
-        if !self.log.matches(previous_index, previous_term) {
-            if (Index(1)..=self.follower_state().heartbeat_commit).contains(&previous_index) {
+        if !self.log.matches(previous.index, previous.term) {
+            if (Index(1)..=self.follower_state().heartbeat_commit).contains(&previous.index) {
                 self.handle_lost_entries(now);
             }
-            return self.reject_append(from, previous_index, previous_term, output);
+            return self.reject_append(from, previous.index, previous.term, output);
         }
-        let proven_index = previous_index.plus(entries.len() as u64);
-        let proven_term = entries.last().map_or(previous_term, |entry| entry.term);
+        let proven_index = previous.index.plus(entries.len() as u64);
+        let proven_term = entries.last().map_or(previous.term, |entry| entry.term);
         if !self.append_new_entries(entries, output) {
             return;
         }
@@ -189,14 +189,8 @@ impl Raft {
 
     /// Whether a correct leader of this term could have sent `entries`. Malformed input must not reach the log's
     /// assertions.
-    fn is_well_formed(
-        &self,
-        previous_index: Index,
-        previous_term: Term,
-        entries: &[Entry],
-    ) -> bool {
-        let mut index = previous_index;
-        let mut term = previous_term;
+    fn is_well_formed(&self, previous: EntryId, entries: &[Entry]) -> bool {
+        let EntryId { mut index, mut term } = previous;
         let mut timestamp = None;
         for entry in entries {
             let follows = index.0.checked_add(1) == Some(entry.index.0)

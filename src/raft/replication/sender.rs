@@ -2,7 +2,7 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{LeaderSender, Progress};
+use crate::state::{EntryId, LeaderSender, Progress};
 use crate::types::{Bug, Entry, Message, MessageBody, Output, SnapshotRequest};
 
 impl LeaderSender<'_> {
@@ -63,7 +63,7 @@ impl LeaderSender<'_> {
     pub(crate) fn announce_commit(&self, peer: &Progress, output: &mut Output) {
         let previous_index = peer.next_index.previous();
         let append = match self.known_term(peer, previous_index) {
-            Some(term) => self.empty_append(peer.node, (previous_index, term)),
+            Some(term) => self.empty_append(peer.node, EntryId { index: previous_index, term }),
             None => self.empty_append_at_base(peer.node),
         };
         output.messages.push(append);
@@ -72,11 +72,11 @@ impl LeaderSender<'_> {
     fn empty_append_at_base(&self, to: NodeId) -> Message {
         let index = self.log.base_index();
         let term = self.log.term_at(index).expect("the base's is known");
-        self.empty_append(to, (index, term))
+        self.empty_append(to, EntryId { index, term })
     }
 
-    fn empty_append(&self, to: NodeId, (previous_index, previous_term): (Index, Term)) -> Message {
-        self.message(to, self.build_append(previous_index, previous_term, Vec::new()))
+    fn empty_append(&self, to: NodeId, previous: EntryId) -> Message {
+        self.message(to, self.build_append(previous.index, previous.term, Vec::new()))
     }
 
     /// Sends a heartbeat. Rule: its commit index is capped at the follower's match index. Otherwise the follower
@@ -109,14 +109,14 @@ impl LeaderSender<'_> {
         previous_term: Term,
         entries: Vec<Entry>,
     ) -> MessageBody {
-        self.assert_well_formed((previous_index, previous_term), &entries);
+        self.assert_well_formed(EntryId { index: previous_index, term: previous_term }, &entries);
         let commit_index = self.log.commit_index();
         MessageBody::Append { previous_index, previous_term, commit_index, entries }
     }
 
     /// Asserts what the follower's `is_well_formed` checks, for the first and last entry only. The entries between
     /// were checked when they entered the log.
-    fn assert_well_formed(&self, (index, term): (Index, Term), entries: &[Entry]) {
+    fn assert_well_formed(&self, EntryId { index, term }: EntryId, entries: &[Entry]) {
         assert!(term <= self.term, "an append after term {term} in {}", self.term);
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         assert_eq!(first.index, index.next(), "a gap before an append");

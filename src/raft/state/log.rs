@@ -19,6 +19,13 @@ use sunstar_base::{Index, Term, WallTime};
 use super::LogRange;
 use crate::types::{Configuration, ENTRY_OVERHEAD_BYTES, Entry, Output, SnapshotMeta};
 
+/// Identifies an entry: by the Log Matching Property, entries with the same index and term are equal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EntryId {
+    pub(crate) index: Index,
+    pub(crate) term: Term,
+}
+
 #[derive(Debug)]
 pub(crate) struct Log {
     /// The position before the first entry in memory. Moved by `compact`, `evict` and `restore`; at most `applied_index`.

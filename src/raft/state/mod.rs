@@ -20,7 +20,7 @@ pub(crate) use doubt::{CatchUpTarget, Recovery};
 pub(crate) use drift::{ClockSample, DriftCheck};
 pub(crate) use forwarding::{Forwarding, RUN_ID_SHIFT};
 pub(crate) use liveness::Liveness;
-pub(crate) use log::{Log, persist_entry};
+pub(crate) use log::{EntryId, Log, persist_entry};
 pub(crate) use membership::Membership;
 pub(crate) use progress::{HeartbeatAction, LogRange, Progress};
 pub(crate) use quorum::Tally;

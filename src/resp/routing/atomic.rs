@@ -14,7 +14,7 @@ use sunstar_client::Rejection;
 use sunstar_txn::coordinator::Method;
 use sunstar_txn::{Answer, ReadKeys, Step as Kind, TRACK_READS_PREFIX};
 
-use super::commit::{Commit, CommitClients, Coordination};
+use super::commit::{Commit, CommitClients, CommitRequest, Coordination};
 use super::stamped_read::{ReadOutcome, StampedRead};
 use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
@@ -123,15 +123,11 @@ impl AtomicJob {
         let is_wide = work.has_trait(Traits::KEYSPACE);
         let primary_slot =
             primary_slot.or(is_wide.then(|| self.shared.most_contested_slot(&work.slots)));
-        let (call, how) = (
-            (work.sources.call_prefix(), call),
-            (
-                method,
-                work.waiting_since.map_or(CommitClients::OneClient, CommitClients::WokenClient),
-            ),
-        );
-        let commit =
-            Commit::begin(self.shared.clone(), call, (&work.slots, primary_slot), how, steps);
+        let call = (work.sources.call_prefix(), call);
+        let clients =
+            work.waiting_since.map_or(CommitClients::OneClient, CommitClients::WokenClient);
+        let request = CommitRequest { call, slots: &work.slots, primary_slot, method, clients };
+        let commit = Commit::begin(self.shared.clone(), request, steps);
         self.phase = Phase::Committing(Box::new(commit));
     }
 

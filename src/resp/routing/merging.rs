@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use sunstar_base::Micros;
 
-use super::commit::{BatchEvents, Commit, JoinPolicy, Resource, SharedBatch};
+use super::commit::{BatchEvents, Commit, CommitRequest, JoinPolicy, Resource, SharedBatch};
 use super::state::{MultiStep, Router};
 use crate::context::Context;
 use crate::node::RedisMode;
@@ -47,13 +47,14 @@ impl Router {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) =
                 (cx.new_steps(RedisMode::Plain, 0), batch.slots().collect::<Vec<_>>());
-            let commit = Commit::begin(
-                self.coordination.clone(),
-                batch.take_call().expect("it is new"),
-                (&slots, batch.primary_slot),
-                (batch.commit_method, batch.commit_clients()),
-                &mut steps,
-            );
+            let request = CommitRequest {
+                call: batch.take_call().expect("it is new"),
+                slots: &slots,
+                primary_slot: batch.primary_slot,
+                method: batch.commit_method,
+                clients: batch.commit_clients(),
+            };
+            let commit = Commit::begin(self.coordination.clone(), request, &mut steps);
             drop(batch);
             let (requests, events) = (steps.requests, self.merger.events.clone());
             let mut job =

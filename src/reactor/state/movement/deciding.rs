@@ -9,6 +9,7 @@ use sunstar_wire::movement::{Message, Order};
 use super::MigrationState;
 use super::effects::MoveEffects;
 use super::gaining::{SlotImporter, send_verdicts};
+use super::giving::ChunkRequest;
 use super::giving::SlotExporter;
 use super::legs::SlotMove;
 use super::pull::RECHECK_DELAY;
@@ -67,7 +68,8 @@ impl MigrationState {
                 }
             }
             Message::Pull { epoch, group, slot, transfer, chunk, quota } => {
-                let (taker, wanted) = (SlotMove { group, epoch }, (slot, transfer, chunk, quota));
+                let taker = SlotMove { group, epoch };
+                let wanted = ChunkRequest { slot, transfer, chunk, quota };
                 self.exporter.handle_pull(view, taker, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {

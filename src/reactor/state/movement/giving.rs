@@ -122,6 +122,15 @@ enum Response {
     UnknownRound,
 }
 
+/// The chunk that a destination group asks for: the fields of the same names in its `Pull` message.
+#[derive(Clone, Copy)]
+pub(super) struct ChunkRequest {
+    pub slot: Slot,
+    pub transfer: Index,
+    pub chunk: u64,
+    pub quota: u64,
+}
+
 impl SlotExporter {
     /// Sends delayed chunks, drops abandoned exports, admits queued slots, and queries destinations about frozen slots.
     pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
@@ -151,7 +160,7 @@ impl SlotExporter {
         &mut self,
         view: View<'_>,
         taker: SlotMove,
-        (slot, import_id, next, reserved_bytes): (Slot, Index, u64, u64),
+        ChunkRequest { slot, transfer: import_id, chunk: next, quota }: ChunkRequest,
         now: Time,
         effects: &mut MoveEffects,
     ) {
@@ -163,7 +172,7 @@ impl SlotExporter {
         if taker.group != handover.group || !agrees {
             return;
         }
-        let reserved_bytes = if reserved_bytes == 0 { u64::MAX } else { reserved_bytes };
+        let reserved_bytes = if quota == 0 { u64::MAX } else { quota };
         // A delayed request from an earlier import attempt must not cancel the current export.
         let is_outdated = |it: &Export| it.import_id < import_id || !it.is_current(view, slot);
         if self.exports.get(&slot).is_some_and(is_outdated) {

@@ -89,7 +89,7 @@ impl ApplyTarget<'_> {
                 return Err(ControlError::Unknown);
             }
             Order::Adopt { epoch, created_epoch, owned_slots, lost_slots: lost } => {
-                self.adopt_epoch((epoch, created_epoch), &owned_slots, &lost)?;
+                self.adopt_epoch(epoch, created_epoch, &owned_slots, &lost)?;
             }
             Order::Expect { slots } => {
                 self.slots.update_sources(&slots);
@@ -276,7 +276,8 @@ impl ApplyTarget<'_> {
     /// Atomically skips to a later epoch. Cancels the imports that the new map drops, and refuses their handovers.
     fn adopt_epoch(
         &mut self,
-        (epoch, born): (u64, u64),
+        epoch: u64,
+        born: u64,
         owned: &[SlotRun],
         lost: &[SlotRun],
     ) -> Result<(), ControlError> {

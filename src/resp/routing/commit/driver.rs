@@ -33,6 +33,18 @@ pub(crate) struct Commit {
     preferred_groups: Vec<GroupId>,
 }
 
+/// The work that a new commit is to run.
+pub(crate) struct CommitRequest<'a> {
+    /// The prefix with the script sources, and the call.
+    pub(crate) call: (Vec<u8>, Rope),
+    /// The slots that the call is known to use.
+    pub(crate) slots: &'a [Slot],
+    /// The slot that must decide the transaction; `None` if any may.
+    pub(crate) primary_slot: Option<Slot>,
+    pub(crate) method: Method,
+    pub(crate) clients: CommitClients,
+}
+
 #[derive(Debug)]
 pub(crate) enum CommitClients {
     OneClient,
@@ -52,23 +64,19 @@ struct GatewayHost<'a, 'b> {
 }
 
 impl Commit {
-    /// Begins a commit. `call`: the script sources' prefix and the work. `slots`: the known slots, and any required
-    /// primary.
     pub(crate) fn begin(
         coordination: Rc<Coordination>,
-        call: (Vec<u8>, Rope),
-        slots: (&[Slot], Option<Slot>),
-        (method, whose): (Method, CommitClients),
+        CommitRequest { call, slots, primary_slot, method, clients }: CommitRequest<'_>,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let (since, is_woken) = match whose {
+        let (since, is_woken) = match clients {
             CommitClients::WokenClient(since) => (since, true),
             _ => (coordination.next_start_time(steps.now, steps.wall_time), false),
         };
-        let is_shared = matches!(whose, CommitClients::Batch | CommitClients::Unrelated(_));
+        let is_shared = matches!(clients, CommitClients::Batch | CommitClients::Unrelated(_));
         let how = Start { since, method, is_woken, is_shared };
         let preferred_groups =
-            if let CommitClients::Unrelated(common) = whose { common } else { Vec::new() };
+            if let CommitClients::Unrelated(common) = clients { common } else { Vec::new() };
         let mut trial_run = None;
         let shared = &coordination;
         let mut host = GatewayHost {
@@ -77,7 +85,7 @@ impl Commit {
             steps,
             trial_run: &mut trial_run,
         };
-        let coordinator = Coordinator::begin(call, slots, how, &mut host);
+        let coordinator = Coordinator::begin(call, (slots, primary_slot), how, &mut host);
         Self {
             coordination,
             coordinator,

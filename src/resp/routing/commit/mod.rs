@@ -10,5 +10,5 @@ mod strangers;
 
 pub(super) use batch::{JoinPolicy, Resource, SharedBatch};
 pub(super) use coordination::Coordination;
-pub(super) use driver::{Commit, CommitClients};
+pub(super) use driver::{Commit, CommitClients, CommitRequest};
 pub(super) use merger::{BatchEvents, CommitMerger};
