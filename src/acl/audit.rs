@@ -1,4 +1,4 @@
-//! The log lines that say who changed what.
+//! The audit log, which records each change with its author and outcome.
 
 /// Logs that `author` has asked for `action`, which must hold no secret.
 pub fn audit(author: &str, action: &str, outcome: &str) {

@@ -27,10 +27,10 @@ pub type EditAnswer = Result<usize, String>;
 
 /// A node's queue of edits to the users and settings. `A` identifies the requester of an edit.
 #[derive(Debug)]
-pub struct Editor<A> {
+pub struct UsersEditor<A> {
     commands: LookupFn,
     /// Random bytes that become the cluster's node key if this node stores the first table.
-    key_seed: [u8; 32],
+    node_key_seed: [u8; 32],
     /// The pending edits. The first one is in progress.
     queue: VecDeque<EditJob<A>>,
     /// The number of the latest proposal.
@@ -67,29 +67,29 @@ enum EditStage {
 /// An action that the editor requests from its driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum EditorOutput<A> {
-    /// Propose this table, and report the result to [`Editor::handle_result`] under this number.
+    /// Propose this table, and report the result to [`UsersEditor::handle_result`] under this number.
     Propose(u64, UserTable),
     /// An edit has ended.
     Answer(A, EditAnswer),
 }
 
-impl<A> Editor<A> {
-    /// Creates an editor. `key_seed` must be cryptographically secure random bytes.
-    pub const fn new(commands: LookupFn, key_seed: [u8; 32]) -> Self {
-        Self { commands, key_seed, queue: VecDeque::new(), proposal: 0, retry_at: Time(0) }
+impl<A> UsersEditor<A> {
+    /// Creates an editor. `node_key_seed` must be cryptographically secure random bytes.
+    pub const fn new(commands: LookupFn, node_key_seed: [u8; 32]) -> Self {
+        Self { commands, node_key_seed, queue: VecDeque::new(), proposal: 0, retry_at: Time(0) }
     }
 
     /// Queues an edit.
-    pub fn enqueue(&mut self, asker: A, author: String, edit: Edit, now: Time) {
-        self.push(Some(asker), author, edit, now);
+    pub fn enqueue(&mut self, requester: A, author: String, edit: Edit, now: Time) {
+        self.push(Some(requester), author, edit, now);
     }
 
     /// Queues an edit that stores settings which are in effect but not stored, unless the table has any of them by
     /// then. Call it repeatedly until they are stored.
-    pub fn auto_store_settings(&mut self, settings: ClusterSettings, guard: &Acl, now: Time) {
+    pub fn auto_store_settings(&mut self, settings: ClusterSettings, acl: &Acl, now: Time) {
         if self.queue.is_empty()
             && now >= self.retry_at
-            && guard.users_freshness() == Freshness::Current
+            && acl.users_freshness() == Freshness::Current
         {
             self.retry_at = now + EDIT_TIMEOUT;
             self.push(None, "the upgrade".to_owned(), Edit::Configure(settings), now);
@@ -109,8 +109,8 @@ impl<A> Editor<A> {
     }
 
     /// Returns the next action. Call it until it returns `None`, after any other method and as time passes.
-    pub fn poll(&mut self, guard: &Acl, now: Time) -> Option<EditorOutput<A>> {
-        self.store_first_password(guard, now);
+    pub fn poll(&mut self, acl: &Acl, now: Time) -> Option<EditorOutput<A>> {
+        self.store_initial_password(acl, now);
         loop {
             let job = self.queue.front_mut()?;
             let answer = match job.stage {
@@ -118,18 +118,18 @@ impl<A> Editor<A> {
                 EditStage::Proposed { proposed_at, .. } if now >= proposed_at + EDIT_TIMEOUT => {
                     job.audit_outcome("unknown", Err(UNKNOWN_OUTCOME_ERROR.to_owned()))
                 }
-                EditStage::Waiting { last_error: ref obstacle, .. } if now >= job.deadline => Err(
-                    format!("TRYAGAIN the {} were not changed: {obstacle}", job.edit.target_name()),
+                EditStage::Waiting { last_error: ref reason, .. } if now >= job.deadline => Err(
+                    format!("TRYAGAIN the {} were not changed: {reason}", job.edit.target_name()),
                 ),
-                EditStage::Waiting { .. } if job.is_superseded(guard.users()) => Ok(0),
+                EditStage::Waiting { .. } if job.is_superseded(acl.users()) => Ok(0),
                 EditStage::Waiting { not_before, .. }
-                    if now >= not_before && guard.users_freshness() == Freshness::Current =>
+                    if now >= not_before && acl.users_freshness() == Freshness::Current =>
                 {
-                    match guard.users().apply(&job.edit, self.commands, self.key_seed) {
+                    match acl.users().apply(&job.edit, self.commands, self.node_key_seed) {
                         Ok((bytes, deleted_users)) => {
                             job.stage = EditStage::Proposed { proposed_at: now, deleted_users };
                             self.proposal += 1;
-                            let table = UserTable { version: guard.users().version + 1, bytes };
+                            let table = UserTable { version: acl.users().version + 1, bytes };
                             return Some(EditorOutput::Propose(self.proposal, table));
                         }
                         Err(error) => Err(error),
@@ -137,18 +137,18 @@ impl<A> Editor<A> {
                 }
                 EditStage::Waiting { .. } | EditStage::Proposed { .. } => return None,
             };
-            if let Some(asker) = self.queue.pop_front().and_then(|job| job.requester) {
-                return Some(EditorOutput::Answer(asker, answer));
+            if let Some(requester) = self.queue.pop_front().and_then(|job| job.requester) {
+                return Some(EditorOutput::Answer(requester, answer));
             }
         }
     }
 
     /// Queues an edit that stores the initial password. It needs no rules, because the unstored table has that password
     /// already.
-    fn store_first_password(&mut self, guard: &Acl, now: Time) {
+    fn store_initial_password(&mut self, acl: &Acl, now: Time) {
         if self.queue.is_empty()
-            && !guard.users().is_stored
-            && guard.login_policy().first_password.is_some()
+            && !acl.users().is_stored
+            && acl.login_policy().initial_password.is_some()
         {
             let edit = Edit::Set(DEFAULT_USER.to_vec(), Vec::new());
             self.push(None, "the first password".to_owned(), edit, now);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use sunstar_base::{Freshness, Time, UserTable};
 
-use crate::log::Log;
+use crate::log::DenialLog;
 use crate::password::Digest;
 use crate::session_cipher::SessionCipher;
 use crate::throttle::{BucketKey, Throttle};
@@ -21,7 +21,7 @@ pub struct LoginPolicy {
     /// While the default user needs no password, serve only the loopback interface.
     pub protected_mode: bool,
     /// The default user's password until a table is stored.
-    pub first_password: Option<Digest>,
+    pub initial_password: Option<Digest>,
     /// The rate limit on failed logins, per address, user and core; at least 1.
     pub wrong_passwords_per_second: u64,
 }
@@ -34,7 +34,7 @@ pub struct Acl {
     users_freshness: Freshness,
     throttle: Throttle,
     /// The log of denied logins and commands (`ACL LOG`).
-    pub log: Log,
+    pub log: DenialLog,
 }
 
 /// A connection's authenticated user. Pass it to [`Acl::refresh_login`] whenever the ACL state changes.
@@ -61,7 +61,7 @@ pub enum LoginError {
     #[error(
         "LOADING this node does not have the newest users yet: ask another node, or this one later"
     )]
-    Outdated,
+    StaleUsers,
     // Client libraries match on the first sentence of this message.
     #[error(
         "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the \
@@ -74,38 +74,38 @@ pub enum LoginError {
 
 impl Default for LoginPolicy {
     fn default() -> Self {
-        Self { protected_mode: false, first_password: None, wrong_passwords_per_second: 10 }
+        Self { protected_mode: false, initial_password: None, wrong_passwords_per_second: 10 }
     }
 }
 
 impl Acl {
     /// Creates the ACL state of a core that has no stored table of users yet.
     pub fn new(login_policy: LoginPolicy, users_freshness: Freshness) -> Self {
-        let users = Users::initial(login_policy.first_password);
+        let users = Users::initial(login_policy.initial_password);
         Self {
             login_policy,
             users,
             users_freshness,
             throttle: Throttle::default(),
-            log: Log::default(),
+            log: DenialLog::default(),
         }
     }
 
     /// Replaces the node's authentication settings after a reload.
     pub fn set_login_policy(&mut self, policy: LoginPolicy) {
         self.login_policy = policy;
-        self.users = self.users.clone().with_first_password(policy.first_password);
+        self.users = self.users.clone().with_initial_password(policy.initial_password);
     }
 
     /// Installs the reactor's table of users, if it is newer. If the table cannot be decoded, all logins are rejected.
-    pub fn update(&mut self, table: &UserTable, freshness: Freshness) {
+    pub fn update_users(&mut self, table: &UserTable, freshness: Freshness) {
         self.users_freshness = freshness;
         if table.version <= self.users.version {
             return;
         }
         if let Some(users) = Users::decode(table.version, &table.bytes) {
-            let mut users = users.with_first_password(self.login_policy.first_password);
-            users.share_unchanged(&self.users);
+            let mut users = users.with_initial_password(self.login_policy.initial_password);
+            users.reuse_unchanged(&self.users);
             self.users = users;
         } else {
             tracing::error!(
@@ -137,8 +137,8 @@ impl Acl {
     }
 
     /// Whether the node is configured with an initial password that the default user does not require or accept.
-    pub fn ignores_first_password(&self) -> bool {
-        let given = self.login_policy.first_password;
+    pub fn ignores_initial_password(&self) -> bool {
+        let given = self.login_policy.initial_password;
         given.is_some()
             && (self.needs_no_password() || !self.users.default_user().accepts_password(given))
     }
@@ -172,7 +172,7 @@ impl Acl {
     ) -> Result<Login, LoginError> {
         let source = BucketKey::new(from, name);
         if self.users_freshness == Freshness::Outdated {
-            return Err(LoginError::Outdated);
+            return Err(LoginError::StaleUsers);
         }
         // Nodes are not throttled: their random key cannot be guessed, and an attacker on a node's host must not block
         // forwarding.
@@ -185,7 +185,7 @@ impl Acl {
             if self.users_freshness == Freshness::Current {
                 LoginError::Invalid
             } else {
-                LoginError::Outdated
+                LoginError::StaleUsers
             }
         })
     }
@@ -203,7 +203,7 @@ impl Acl {
         match credentials {
             _ if self.blocks_ip(from) => Err(LoginError::ProtectedMode),
             Some(credentials) => self.log_in(credentials, from, now),
-            None if self.users_freshness == Freshness::Outdated => Err(LoginError::Outdated),
+            None if self.users_freshness == Freshness::Outdated => Err(LoginError::StaleUsers),
             None => self.anonymous_login().ok_or(LoginError::NoCredentials),
         }
     }

@@ -25,9 +25,9 @@ mod user;
 mod users;
 
 pub use audit::audit;
-pub use editor::{EditAnswer, Editor, EditorOutput};
+pub use editor::{EditAnswer, EditorOutput, UsersEditor};
 pub use guard::{Acl, Login, LoginError, LoginPolicy};
-pub use log::{DenialReason, Event, Log, LogEntry};
+pub use log::{DenialEvent, DenialLog, DenialReason, LogEntry};
 pub use password::Digest;
 pub use selector::{CommandRequest, LookupFn, Selector};
 pub use session_cipher::SessionCipher;

@@ -28,7 +28,7 @@ pub enum DenialReason {
 
 /// One denied login or command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct DenialEvent {
     /// The kind of object that was denied.
     pub reason: DenialReason,
     /// Where the denial occurred: `toplevel`, `multi`, `lua`, `native` or `admin`.
@@ -43,7 +43,7 @@ pub struct Event {
 #[derive(Clone, Debug)]
 pub struct LogEntry {
     /// The denial that was repeated.
-    pub event: Event,
+    pub event: DenialEvent,
     /// The description of the client that was denied last.
     pub client: String,
     /// The number of denials.
@@ -58,13 +58,13 @@ pub struct LogEntry {
 
 /// One core's `ACL LOG`.
 #[derive(Debug, Default)]
-pub struct Log {
+pub struct DenialLog {
     /// The entries, newest first.
     entries: VecDeque<LogEntry>,
     next_id: u64,
     /// The number of denials since startup, by [`DenialReason`].
     denial_counts: [u64; 4],
-    /// The configured maximum length, which overrides [`Log::ENTRIES_MAX`].
+    /// The configured maximum length, which overrides [`DenialLog::ENTRIES_MAX`].
     entries_max: Option<usize>,
 }
 
@@ -80,7 +80,7 @@ impl DenialReason {
     }
 }
 
-impl Log {
+impl DenialLog {
     /// The default maximum number of entries.
     pub const ENTRIES_MAX: usize = 128;
 
@@ -90,7 +90,7 @@ impl Log {
     }
 
     /// Records a refusal.
-    pub fn add(&mut self, mut event: Event, mut client: String, now: Time) {
+    pub fn add(&mut self, mut event: DenialEvent, mut client: String, now: Time) {
         self.denial_counts[event.reason as usize] += 1;
         for text in [&mut event.object, &mut event.user] {
             text.truncate(USER_NAME_MAX);

@@ -75,7 +75,7 @@ impl Passwords {
 
     pub(crate) fn into_list(self) -> Vec<Digest> {
         let mut all = Vec::from_iter(self.positions);
-        all.cold_sort_by_key(|&(_, place)| place);
+        all.cold_sort_by_key(|&(_, position)| position);
         all.into_iter().map(|(digest, _)| Digest(digest)).collect()
     }
 }

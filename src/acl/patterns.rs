@@ -1,7 +1,7 @@
 //! A selector's patterns of keys or of channels.
 //!
-//! A name can fit a pattern only if it begins with the pattern's *stem*, the bytes before its first special one. So
-//! patterns are sorted by their stems, and a name is compared with few of them, however many there are.
+//! A name can match a pattern only if it begins with the pattern's *literal prefix*, the bytes before its first special
+//! one. So patterns are sorted by that prefix, and a name is compared with few of them, however many there are.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -49,13 +49,13 @@ impl Patterns {
                 }
             }
         }
-        let stem = |(pattern, &rule_index): (&Vec<u8>, _)| LiteralPrefix {
+        let prefix = |(pattern, &rule_index): (&Vec<u8>, _)| LiteralPrefix {
             rule_index,
             length: literal_prefix(pattern).len(),
             parent: None,
         };
-        let mut stems: Vec<_> = positions.iter().map(stem).collect();
-        stems.cold_sort_by_key(|stem| self.text(stem));
+        let mut stems: Vec<_> = positions.iter().map(prefix).collect();
+        stems.cold_sort_by_key(|prefix| self.text(prefix));
         for at in 1..stems.len() {
             let mut parent = Some(at - 1);
             while let Some(other) = parent.map(|it| stems[it])
@@ -74,10 +74,10 @@ impl Patterns {
 
     /// Whether exactly this pattern is present, and grants the `wanted` access.
     pub(crate) fn contains(&self, pattern: &[u8], wanted: KeyAccess) -> bool {
-        let sought = (literal_prefix(pattern), pattern);
+        let target = (literal_prefix(pattern), pattern);
         let found = self
             .prefixes
-            .binary_search_by_key(&sought, |it| (self.text(it), &self.rules[it.rule_index].0));
+            .binary_search_by_key(&target, |it| (self.text(it), &self.rules[it.rule_index].0));
         found.is_ok_and(|at| self.rules[self.prefixes[at].rule_index].1.covers(wanted))
     }
 
@@ -89,19 +89,20 @@ impl Patterns {
         budget: &mut Budget,
     ) -> Option<bool> {
         // Every stored prefix of `name` is also a prefix of the last entry that does not sort after `name`.
-        let mut next = self.prefixes.partition_point(|stem| self.text(stem) <= name).checked_sub(1);
-        while let Some(stem) = next.map(|at| self.prefixes[at]) {
-            let (pattern, access) = &self.rules[stem.rule_index];
+        let mut next =
+            self.prefixes.partition_point(|prefix| self.text(prefix) <= name).checked_sub(1);
+        while let Some(prefix) = next.map(|at| self.prefixes[at]) {
+            let (pattern, access) = &self.rules[prefix.rule_index];
             if budget.matches(pattern, name)? && access.covers(wanted) {
                 return Some(true);
             }
-            next = stem.parent;
+            next = prefix.parent;
         }
         Some(false)
     }
 
-    fn text(&self, stem: &LiteralPrefix) -> &[u8] {
-        &self.rules[stem.rule_index].0[..stem.length]
+    fn text(&self, prefix: &LiteralPrefix) -> &[u8] {
+        &self.rules[prefix.rule_index].0[..prefix.length]
     }
 }
 

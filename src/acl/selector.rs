@@ -81,8 +81,8 @@ impl rights::AclPatterns for Selector {
 
 impl Selector {
     /// Whether the selector permits the command, on at least some keys.
-    pub fn permits(&self, demand: CommandRequest<'_>) -> bool {
-        let last = self.commands.iter().rfind(|rule| rule.matches(demand));
+    pub fn permits(&self, request: CommandRequest<'_>) -> bool {
+        let last = self.commands.iter().rfind(|rule| rule.matches(request));
         last.map_or(self.all_commands, |rule| rule.allows)
     }
 
@@ -98,12 +98,12 @@ impl Selector {
         self.all_keys && self.all_commands && self.commands.iter().all(|rule| rule.allows)
     }
 
-    /// Applies one rule. Without a catalogue any command name is accepted. Call [`normalize`](Self::normalize) after
-    /// the last rule.
+    /// Applies one rule. Without `lookup`, any command name is accepted. Call [`normalize`](Self::normalize) after the
+    /// last rule.
     pub(crate) fn apply(
         &mut self,
         rule: &[u8],
-        catalogue: Option<LookupFn>,
+        lookup: Option<LookupFn>,
     ) -> Result<(), &'static str> {
         match &rule.to_ascii_lowercase()[..] {
             b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Patterns::default()),
@@ -117,7 +117,7 @@ impl Selector {
             [b'~' | b'%', ..] => self.add_keys(rule)?,
             [b'&', ..] => self.add_channels(&rule[1..])?,
             [sign @ (b'+' | b'-'), target @ ..] => {
-                self.commands.push(CommandRule::new(*sign == b'+', target, catalogue)?);
+                self.commands.push(CommandRule::new(*sign == b'+', target, lookup)?);
             }
             _ => return Err(SYNTAX_ERROR),
         }
@@ -207,25 +207,25 @@ impl Selector {
 }
 
 impl CommandRule {
-    fn new(allows: bool, target: &[u8], catalogue: Option<LookupFn>) -> Result<Self, &'static str> {
+    fn new(allows: bool, target: &[u8], lookup: Option<LookupFn>) -> Result<Self, &'static str> {
         let category = target
             .strip_prefix(b"@")
             .map(|name| Categories::named(name).ok_or(UNKNOWN_NAME_ERROR))
             .transpose()?;
-        if let (None, Some(catalogue)) = (category, catalogue) {
-            check_command(allows, target, catalogue)?;
+        if let (None, Some(lookup)) = (category, lookup) {
+            check_command(allows, target, lookup)?;
         }
         Ok(Self { allows, target: target.to_vec(), category })
     }
 
-    fn matches(&self, demand: CommandRequest<'_>) -> bool {
+    fn matches(&self, request: CommandRequest<'_>) -> bool {
         if let Some(category) = self.category {
-            return category.intersects(demand.categories);
+            return category.intersects(request.categories);
         }
-        match self.target.strip_prefix(demand.command.as_bytes()) {
+        match self.target.strip_prefix(request.command.as_bytes()) {
             Some([]) => true,
             Some([b'|', first @ ..]) => {
-                demand.first_argument.is_some_and(|it| it.eq_ignore_ascii_case(first))
+                request.first_argument.is_some_and(|it| it.eq_ignore_ascii_case(first))
             }
             _ => false,
         }
@@ -234,9 +234,9 @@ impl CommandRule {
 
 /// Validates a command rule. For a command without subcommands, a first argument (`+select|0`) can be allowed but not
 /// denied.
-fn check_command(allows: bool, target: &[u8], catalogue: LookupFn) -> Result<(), &'static str> {
+fn check_command(allows: bool, target: &[u8], lookup: LookupFn) -> Result<(), &'static str> {
     if let Some(bar) = target.iter().rposition(|&byte| byte == b'|').filter(|_| allows) {
-        let has_subcommands = catalogue(&target[..bar]).ok_or(UNKNOWN_NAME_ERROR)?;
+        let has_subcommands = lookup(&target[..bar]).ok_or(UNKNOWN_NAME_ERROR)?;
         if target[..bar].contains(&b'|') {
             return Err("Allowing first-arg of a subcommand is not supported");
         }
@@ -247,7 +247,7 @@ fn check_command(allows: bool, target: &[u8], catalogue: LookupFn) -> Result<(),
             return Ok(());
         }
     }
-    catalogue(target).map(drop).ok_or(UNKNOWN_NAME_ERROR)
+    lookup(target).map(drop).ok_or(UNKNOWN_NAME_ERROR)
 }
 
 fn split_once(bytes: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {

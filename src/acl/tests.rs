@@ -27,7 +27,7 @@ fn setuser(line: &str) -> Edit {
 
 fn apply_edit(acl: &mut Acl, edit: &Edit) {
     let (bytes, _) = acl.users().apply(edit, COMMAND_LOOKUP, [7; 32]).unwrap();
-    acl.update(&UserTable { version: acl.users().version() + 1, bytes }, Current);
+    acl.update_users(&UserTable { version: acl.users().version() + 1, bytes }, Current);
 }
 
 fn acl_with(lines: &[&str]) -> Acl {
@@ -67,8 +67,8 @@ fn the_table_has_the_documented_bytes() {
 #[test]
 fn a_table_that_cannot_be_read_lets_nobody_in() {
     let mut acl = acl_with(&[]);
-    acl.update(&UserTable { version: 1, bytes: vec![1] }, Current);
-    assert_eq!(acl.handshake(None, ip(1), NOW).err(), Some(LoginError::Outdated));
+    acl.update_users(&UserTable { version: 1, bytes: vec![1] }, Current);
+    assert_eq!(acl.handshake(None, ip(1), NOW).err(), Some(LoginError::StaleUsers));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_login_outlives_its_password_but_not_its_user() {
 fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
     let mut acl = acl_with(&[]);
     let earlier = acl.anonymous_login().unwrap();
-    acl.update(&UserTable::default(), Unconfirmed);
+    acl.update_users(&UserTable::default(), Unconfirmed);
     let later = acl.anonymous_login().unwrap();
     apply_edit(&mut acl, &setuser("default >secret"));
     assert!(acl.refresh_login(&earlier).is_some() && acl.refresh_login(&later).is_none());
@@ -142,12 +142,12 @@ fn a_session_number_serves_one_user_in_one_group() {
 
 #[test]
 fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
-    let (mut acl, mut editor) = (acl_with(&[]), Editor::new(COMMAND_LOOKUP, [7; 32]));
+    let (mut acl, mut editor) = (acl_with(&[]), UsersEditor::new(COMMAND_LOOKUP, [7; 32]));
     editor.enqueue((), String::new(), setuser("loser"), NOW);
     assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::Propose(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);
     let later = NOW + Micros::from_secs(1);
-    acl.update(&UserTable::default(), Outdated);
+    acl.update_users(&UserTable::default(), Outdated);
     assert_eq!(editor.poll(&acl, later), None);
     apply_edit(&mut acl, &setuser("winner"));
     let Some(EditorOutput::Propose(2, table)) = editor.poll(&acl, later) else {
@@ -169,7 +169,7 @@ fn automatic_settings_do_not_override_stored_ones() {
         settings.set("hz", value);
         settings
     };
-    let (mut acl, mut editor) = (acl_with(&[]), Editor::<()>::new(COMMAND_LOOKUP, [7; 32]));
+    let (mut acl, mut editor) = (acl_with(&[]), UsersEditor::<()>::new(COMMAND_LOOKUP, [7; 32]));
     editor.auto_store_settings(setting("1"), &acl, NOW);
     assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::Propose(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);

@@ -60,10 +60,10 @@ impl User {
     /// The denial of the selector that came closest to permitting the command.
     pub fn authorize<'a>(
         &self,
-        demand: CommandRequest<'_>,
+        request: CommandRequest<'_>,
         needs: &(impl Iterator<Item = Need<'a>> + Clone),
     ) -> Result<(), Denial<'a>> {
-        rights::check(self.selectors.iter().filter(|selector| selector.permits(demand)), needs)
+        rights::check(self.selectors.iter().filter(|selector| selector.permits(request)), needs)
     }
 
     /// Whether the user may keep an existing subscription to this channel or pattern.
@@ -72,9 +72,9 @@ impl User {
     }
 
     /// Whether one selector permits the command and, if asked, this access to every key.
-    pub fn permits(&self, demand: CommandRequest<'_>, all_keys: Option<KeyAccess>) -> bool {
+    pub fn permits(&self, request: CommandRequest<'_>, all_keys: Option<KeyAccess>) -> bool {
         self.selectors.iter().any(|selector| {
-            selector.permits(demand)
+            selector.permits(request)
                 && all_keys.is_none_or(|access| selector.grants_all_keys(access))
         })
     }
@@ -137,11 +137,11 @@ impl User {
     pub(crate) fn apply<'a, R: AsRef<[u8]>>(
         &mut self,
         rules: &'a [R],
-        catalogue: Option<LookupFn>,
+        lookup: Option<LookupFn>,
     ) -> Result<(), (&'a [u8], &'static str)> {
         let mut passwords = Passwords::from_list(&self.passwords);
         for rule in rules.iter().map(R::as_ref) {
-            self.apply_one(rule, &mut passwords, catalogue).map_err(|cause| (rule, cause))?;
+            self.apply_one(rule, &mut passwords, lookup).map_err(|cause| (rule, cause))?;
         }
         self.passwords = passwords.into_list();
         self.selectors[0].normalize();
@@ -152,7 +152,7 @@ impl User {
         &mut self,
         rule: &[u8],
         passwords: &mut Passwords,
-        catalogue: Option<LookupFn>,
+        lookup: Option<LookupFn>,
     ) -> Result<(), &'static str> {
         let digest = || match rule {
             [b'>' | b'<', password @ ..] => Ok(Digest::new(password)),
@@ -177,19 +177,19 @@ impl User {
             }
             [b'<' | b'!', ..] => passwords.remove(digest()?).ok_or(NO_SUCH_PASSWORD)?,
             [b'(', .., b')'] => {
-                self.selectors.push(parse_selector(&rule[1..rule.len() - 1], catalogue)?);
+                self.selectors.push(parse_selector(&rule[1..rule.len() - 1], lookup)?);
             }
             [b'(', ..] => return Err(SYNTAX_ERROR),
-            _ => self.selectors[0].apply(rule, catalogue)?,
+            _ => self.selectors[0].apply(rule, lookup)?,
         }
         Ok(())
     }
 }
 
-fn parse_selector(rules: &[u8], catalogue: Option<LookupFn>) -> Result<Selector, &'static str> {
+fn parse_selector(rules: &[u8], lookup: Option<LookupFn>) -> Result<Selector, &'static str> {
     let mut selector = Selector::default();
     for rule in rules.split(u8::is_ascii_whitespace).filter(|rule| !rule.is_empty()) {
-        selector.apply(rule, catalogue)?;
+        selector.apply(rule, lookup)?;
     }
     selector.normalize();
     Ok(selector)

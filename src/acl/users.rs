@@ -60,7 +60,7 @@ impl Users {
     }
 
     /// Applies this node's initial password, unless users are stored.
-    pub(crate) fn with_first_password(self, password: Option<Digest>) -> Self {
+    pub(crate) fn with_initial_password(self, password: Option<Digest>) -> Self {
         if self.is_stored {
             return self;
         }
@@ -95,7 +95,7 @@ impl Users {
     }
 
     /// Reuses the `Rc`s of unchanged users from `earlier`, so that pointer equality shows that they are unchanged.
-    pub(crate) fn share_unchanged(&mut self, earlier: &Self) {
+    pub(crate) fn reuse_unchanged(&mut self, earlier: &Self) {
         for (name, user) in &mut self.by_name {
             if let Some(same) = earlier.get(name).filter(|it| *it == user) {
                 *user = same.clone();
@@ -198,7 +198,7 @@ impl Users {
         }
         debug_assert_eq!(
             Self::decode(next.version, &bytes),
-            Some(next.with_first_password(None)),
+            Some(next.with_initial_password(None)),
             "does not read back"
         );
         Ok((bytes, deleted))

@@ -7,12 +7,12 @@ use flume::{Receiver, Sender};
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{NodeId, Time};
 use sunstar_placement::{
-    BackupAccess, BackupFailure, BackupRunner, BackupWork, Catalogue, CatalogueChange, Tasks,
+    BackupAccess, BackupFailure, BackupRunner, BackupWork, Catalogue, CatalogueChange, NodeTasks,
 };
 use sunstar_reactor::{AdminOutcome, GroupError, PlacementOperation, PlacementView};
 
 use super::archiver::{Archiver, BackupSource, BackupStores};
-use super::query::{Inbox, Query, submit};
+use super::query::{Query, QuerySender, submit};
 use super::threads;
 
 const LOG_TARGET: &str = "sunstar_io::admin::archiving";
@@ -26,7 +26,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(125, 1_000);
 
 /// The handle of the backup thread, which exits when this is dropped.
 pub struct BackupThread {
-    tasks: Sender<Tasks>,
+    tasks: Sender<NodeTasks>,
     results: Receiver<Result<(), BackupFailure>>,
     is_busy: bool,
     failure: Option<(BackupFailure, Time)>,
@@ -37,7 +37,7 @@ pub struct BackupThread {
 struct BackupWorker {
     node: NodeId,
     stores: Box<dyn BackupStores>,
-    inbox: Inbox,
+    inbox: QuerySender,
 }
 
 impl BackupThread {
@@ -45,7 +45,7 @@ impl BackupThread {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn start(node: NodeId, archiver: Option<Archiver>, inbox: Inbox) -> io::Result<Self> {
+    pub fn start(node: NodeId, archiver: Option<Archiver>, inbox: QuerySender) -> io::Result<Self> {
         let ((tasks, given), (done, results)) = (flume::bounded(1), flume::bounded(1));
         threads::spawn("backups", move || {
             for tasks in given {
@@ -78,29 +78,28 @@ impl BackupThread {
     }
 
     /// Passes the shard master's backup tasks to the thread, unless it is busy.
-    pub fn submit(&mut self, chores: Tasks) {
-        let has_work =
-            chores.back_up.is_some() || chores.tidy.is_some() || !chores.delete.is_empty();
+    pub fn submit(&mut self, tasks: NodeTasks) {
+        let has_work = tasks.back_up.is_some() || tasks.tidy.is_some() || !tasks.delete.is_empty();
         if !self.is_busy && has_work {
-            self.last_cleanup = chores.tidy;
-            self.is_busy = self.tasks.try_send(chores).is_ok();
+            self.last_cleanup = tasks.tidy;
+            self.is_busy = self.tasks.try_send(tasks).is_ok();
         }
     }
 }
 
 impl BackupWorker {
-    fn run_tasks(&mut self, chores: &Tasks) -> Result<(), BackupFailure> {
-        BackupRunner::new(self.node, self).run(chores)?;
-        if chores.back_up.is_some() || chores.delete.is_empty() {
+    fn run_tasks(&mut self, tasks: &NodeTasks) -> Result<(), BackupFailure> {
+        BackupRunner::new(self.node, self).run(tasks)?;
+        if tasks.back_up.is_some() || tasks.delete.is_empty() {
             return Ok(());
         }
         // Report skipped deletions as a failure. Otherwise a shard master of release 0.1.3 would wait for them and
         // schedule no more backups.
         let listed = self.catalogue()?.backups;
-        let Some(kept) = listed.iter().find(|it| chores.delete.contains(&it.location)) else {
+        let Some(backup) = listed.iter().find(|it| tasks.delete.contains(&it.location)) else {
             return Ok(());
         };
-        let location = &kept.location;
+        let location = &backup.location;
         let cause =
             format!("an older release would delete {location}, which stays: finish the upgrade");
         Err(cause.into())
@@ -159,8 +158,8 @@ impl BackupAccess for BackupWorker {
 
     fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
         let source = self.backup_source()?;
-        let (cut, bytes) = self.stores.take(source, location)?;
-        Ok((cut.0 / 1_000, bytes))
+        let (taken_at, bytes) = self.stores.take(source, location)?;
+        Ok((taken_at.0 / 1_000, bytes))
     }
 
     fn verify(&mut self, location: &str) -> Result<Option<String>, String> {

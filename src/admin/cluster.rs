@@ -26,11 +26,11 @@ use sunstar_base::GroupId;
 use sunstar_placement::{BackupEntry, CatalogueChange};
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
-use super::call::{BodyParser, Context};
+use super::context::{BodyParser, Context};
 use super::http::{HttpResponse, binary_response, json, result_response, text};
-use super::joiners::check_version;
+use super::join_check::check_version;
+use super::permission::Permission;
 use super::query::{Query, query};
-use super::rights::Permission;
 
 /// Returns the permission required for a POST to `/group/<id>`.
 pub(super) fn group_permission(body: &[u8]) -> Permission {
@@ -55,23 +55,23 @@ pub(super) fn placement_permission(body: &[u8]) -> Permission {
     }
 }
 
-pub(super) async fn handle_group(call: &Context<'_>) -> HttpResponse {
-    let name = call.parameter;
+pub(super) async fn handle_group(context: &Context<'_>) -> HttpResponse {
+    let name = context.path_param;
     let Ok(group) = name.parse::<GroupId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no group: try /group/1\n"));
     };
     let operation =
-        match parse_operation(call, GroupOperation::from_json, GroupOperation::Members {}) {
+        match parse_operation(context, GroupOperation::from_json, GroupOperation::Members {}) {
             Ok(operation) => operation,
             Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
         };
-    let ask = |operation, author| {
-        query(call.inbox, move |reply| Query::Membership { group, operation, author, reply })
+    let send_query = |operation, author| {
+        query(context.inbox, move |reply| Query::Membership { group, operation, author, reply })
     };
-    let mut answer = ask(GroupOperation::Members {}, None).await;
+    let mut answer = send_query(GroupOperation::Members {}, None).await;
     let is_change = operation != GroupOperation::Members {};
     if is_change && matches!(answer, Some(AdminOutcome::Group(Ok(_)))) {
-        answer = ask(operation, Some(call.author.clone())).await;
+        answer = send_query(operation, Some(context.author.clone())).await;
     }
     match answer {
         Some(AdminOutcome::Group(answer)) => result_response(&answer),
@@ -79,26 +79,27 @@ pub(super) async fn handle_group(call: &Context<'_>) -> HttpResponse {
     }
 }
 
-pub(super) async fn handle_placement(call: &Context<'_>) -> HttpResponse {
-    let question = PlacementOperation::Query { epoch: None };
-    let operation = match parse_operation(call, PlacementOperation::from_json, question.clone()) {
+pub(super) async fn handle_placement(context: &Context<'_>) -> HttpResponse {
+    let read_only = PlacementOperation::Query { epoch: None };
+    let operation = match parse_operation(context, PlacementOperation::from_json, read_only.clone())
+    {
         Ok(operation) => operation,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
     if let PlacementOperation::AddNode { node, .. } = operation
-        && let Some(in_force) = query(call.inbox, Query::Version).await
-        && let refused @ Err(_) = check_version(call.request, node, in_force)
+        && let Some(active_version) = query(context.inbox, Query::Version).await
+        && let refused @ Err(_) = check_version(context.request, node, active_version)
     {
         return result_response(&refused);
     }
-    let ask = |operation| {
-        let author = call.author.clone();
-        query(call.inbox, move |responder| Query::Placement { operation, author, responder })
+    let send_query = |operation| {
+        let author = context.author.clone();
+        query(context.inbox, move |responder| Query::Placement { operation, author, responder })
     };
     let is_change = !operation.is_query();
-    let mut answer = ask(if is_change { question } else { operation.clone() }).await;
+    let mut answer = send_query(if is_change { read_only } else { operation.clone() }).await;
     if is_change && matches!(answer, Some(AdminOutcome::Placement(Ok(_)))) {
-        answer = ask(operation).await;
+        answer = send_query(operation).await;
     }
     match answer {
         Some(AdminOutcome::Placement(answer)) => result_response(&answer),
@@ -106,19 +107,19 @@ pub(super) async fn handle_placement(call: &Context<'_>) -> HttpResponse {
     }
 }
 
-pub(super) async fn handle_map(call: &Context<'_>) -> HttpResponse {
-    let answered = query(call.inbox, Query::ShardMap);
-    let Some(kept) = answered.await else {
+pub(super) async fn handle_map(context: &Context<'_>) -> HttpResponse {
+    let answered = query(context.inbox, Query::ShardMap);
+    let Some(stored) = answered.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, "core 0 does not answer\n");
     };
-    if call.request.uri().query() == Some("json") {
-        return json(StatusCode::OK, Some(&kept.to_json()));
+    if context.request.uri().query() == Some("json") {
+        return json(StatusCode::OK, Some(&stored.to_json()));
     }
-    binary_response(kept.encode())
+    binary_response(stored.encode())
 }
 
-/// Parses the operation from a POST body. For a GET, returns the default given in `question`.
-fn parse_operation<T>(call: &Context<'_>, parse: BodyParser<T>, question: T) -> Result<T, String> {
+/// Parses the operation from a POST body. For a GET, returns `default`.
+fn parse_operation<T>(call: &Context<'_>, parse: BodyParser<T>, default: T) -> Result<T, String> {
     let is_post = call.request.method() == Method::POST;
-    if is_post { call.parse_body_with("operation", parse) } else { Ok(question) }
+    if is_post { call.parse_body_with("operation", parse) } else { Ok(default) }
 }

@@ -21,8 +21,8 @@ pub(super) async fn read_body(request: Request<Incoming>) -> Result<Request<Byte
     Ok(Request::from_parts(head, body.to_bytes()))
 }
 
-pub(super) fn result_response<T: Serialize>(answer: &Result<T, GroupRefusal>) -> HttpResponse {
-    match answer {
+pub(super) fn result_response<T: Serialize>(result: &Result<T, GroupRefusal>) -> HttpResponse {
+    match result {
         Ok(value) => json(StatusCode::OK, Some(value)),
         Err(refusal) => json(status_code(refusal.reason), Some(refusal)),
     }

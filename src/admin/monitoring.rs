@@ -8,9 +8,9 @@ use serde::Serialize;
 use sunstar_base::Micros;
 use sunstar_metrics::{ClusterHealth, NodeReport, STATUS_PAGE_HTML, Sample, Scrape};
 
-use super::call::Context;
+use super::context::Context;
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, build_response, json, text};
-use super::query::{Detail, Inbox, Query, query};
+use super::query::{Detail, Query, QuerySender, query};
 use super::timeout::with_timeout;
 
 /// The status page's content security policy: no external resources, and requests only to its own node.
@@ -25,54 +25,54 @@ const SUMMARY_POLLS_MAX: usize = 6;
 const SUMMARY_POLL_INTERVAL: Micros = Micros::from_millis(100);
 
 pub(super) fn status_page() -> HttpResponse {
-    let mut answer =
+    let mut response =
         build_response(StatusCode::OK, "text/html; charset=utf-8", STATUS_PAGE_HTML.into());
-    answer.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_POLICY));
-    answer
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_POLICY));
+    response
 }
 
-pub(super) async fn handle_overview(call: &Context<'_>) -> HttpResponse {
-    json(StatusCode::OK, get_health(call.inbox).await.map(|survey| survey.overview()).as_ref())
+pub(super) async fn handle_overview(context: &Context<'_>) -> HttpResponse {
+    json(StatusCode::OK, get_health(context.inbox).await.map(|health| health.overview()).as_ref())
 }
 
-pub(super) async fn handle_usage(call: &Context<'_>) -> HttpResponse {
-    json(StatusCode::OK, get_health(call.inbox).await.map(|survey| survey.usage()).as_ref())
+pub(super) async fn handle_usage(context: &Context<'_>) -> HttpResponse {
+    json(StatusCode::OK, get_health(context.inbox).await.map(|health| health.usage()).as_ref())
 }
 
-async fn get_health(inbox: &Inbox) -> Option<ClusterHealth> {
-    let ask = |refresh_stale| {
+async fn get_health(inbox: &QuerySender) -> Option<ClusterHealth> {
+    let send_query = |refresh_stale| {
         query(inbox, move |responder| Query::ClusterHealth { refresh_stale, responder })
     };
-    let mut survey = ask(true).await;
+    let mut health = send_query(true).await;
     for _ in 0..SUMMARY_POLLS_MAX {
-        if survey.as_ref().is_none_or(|survey| survey.is_complete) {
+        if health.as_ref().is_none_or(|health| health.is_complete) {
             break;
         }
         with_timeout(SUMMARY_POLL_INTERVAL, pending::<()>()).await;
-        survey = ask(false).await;
+        health = send_query(false).await;
     }
-    survey
+    health
 }
 
-pub(super) async fn handle_metrics(call: &Context<'_>) -> HttpResponse {
-    let (inbox, with_groups) = (call.inbox, call.has_option("groups=1"));
+pub(super) async fn handle_metrics(context: &Context<'_>) -> HttpResponse {
+    let (inbox, with_groups) = (context.inbox, context.has_option("groups=1"));
     let observation = query(inbox, Query::LatestSample);
     let report = with_timeout(SCRAPE_TIMEOUT, node_report(inbox, false)).await.flatten();
     let Some(observation) = observation.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE);
     };
     let sample =
-        report.map(|report| Sample::new(report, (call.update_usage)(observation.host_stats)));
+        report.map(|report| Sample::new(report, (context.update_usage)(observation.host_stats)));
     let scrape = Scrape { sample, digest: observation.digest.clone(), with_groups };
     build_response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
 }
 
-pub(super) async fn handle_status(call: &Context<'_>) -> HttpResponse {
-    json(StatusCode::OK, node_report(call.inbox, call.has_option("hash=1")).await.as_ref())
+pub(super) async fn handle_status(context: &Context<'_>) -> HttpResponse {
+    json(StatusCode::OK, node_report(context.inbox, context.has_option("hash=1")).await.as_ref())
 }
 
 /// Returns the node's status, or `None` if a core does not respond.
-async fn node_report(inbox: &Inbox, with_hash: bool) -> Option<NodeReport> {
+async fn node_report(inbox: &QuerySender, with_hash: bool) -> Option<NodeReport> {
     let detail = if with_hash { Detail::Hashes } else { Detail::None };
     query(inbox, |responder| Query::Status { detail, responder }).await
 }

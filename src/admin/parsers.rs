@@ -3,8 +3,8 @@
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use sunstar_client::Credentials;
 
-use super::admission::credentials_of;
-use super::pages::HostNames;
+use super::auth::credentials_of;
+use super::csrf::HostNames;
 
 /// Parses `name: value` header lines, skipping invalid ones. Returns the credentials, and whether the node `n1.example`
 /// would reject the request as cross-site.
@@ -14,6 +14,6 @@ pub fn request_headers(lines: &str) -> (Option<Credentials>, bool) {
         HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok())
     };
     let headers: HeaderMap = lines.lines().filter_map(header).collect();
-    let refusal = HostNames::new(["n1.example:7400"].into_iter()).check_origin(&headers);
-    (credentials_of(&headers), refusal.is_some())
+    let rejection = HostNames::new(["n1.example:7400"].into_iter()).check_origin(&headers);
+    (credentials_of(&headers), rejection.is_some())
 }

@@ -9,14 +9,14 @@ use flume::RecvTimeoutError;
 use serde::{Deserialize, Serialize};
 use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
-use sunstar_metrics::{ClusterHealth, Digest, HostStats, NodeReport};
+use sunstar_metrics::{ClusterHealth, HealthDigest, HostStats, NodeReport};
 use sunstar_peering::NoSpace;
 use sunstar_placement::{Forecast, PlanStatus};
 use sunstar_reactor::{AdminOutcome, GroupOperation, MasterRequest, PlacementOperation};
 
 use super::archiver::BackupSource;
+use super::permission::{AuthError, AuthRequest};
 use super::reload::ReloadJob;
-use super::rights::{AuthRequest, Denied};
 use super::timeout::with_timeout;
 
 /// The timeout of a query to the cores or to another node.
@@ -24,9 +24,9 @@ const QUERY_TIMEOUT: Micros = Micros::from_secs(10);
 
 /// A handle for sending queries to core 0.
 #[derive(Clone)]
-pub struct Inbox(Arc<dyn Fn(Query) + Send + Sync>);
+pub struct QuerySender(Arc<dyn Fn(Query) + Send + Sync>);
 
-impl Inbox {
+impl QuerySender {
     /// Creates an inbox. `deliver` must pass a query to core 0 and wake it, without blocking.
     pub fn new(deliver: impl Fn(Query) + Send + Sync + 'static) -> Self {
         Self(Arc::new(deliver))
@@ -41,7 +41,7 @@ impl Inbox {
 /// A request or notification for core 0.
 pub enum Query {
     /// Authorizes an HTTP request, and returns its user name and address.
-    Authorize(AuthRequest, Responder<Result<String, Denied>>),
+    Authorize(AuthRequest, Responder<Result<String, AuthError>>),
     /// Asks for the nodes, users and settings, and how to reach the nodes.
     BackupSource(Responder<BackupSource>),
     /// Changes the table of users.
@@ -87,7 +87,7 @@ pub enum Query {
         responder: Responder<AdminOutcome>,
     },
     /// Reports this node's load or state to the shard master.
-    Report(MasterRequest, Responder<AdminOutcome>),
+    ReportToMaster(MasterRequest, Responder<AdminOutcome>),
     /// Requests this node's current shard map.
     ShardMap(Responder<Box<dyn EncodableShardMap>>),
     /// Asks for the cluster version that is in force, as far as this node knows.
@@ -95,7 +95,7 @@ pub enum Query {
     /// Publishes the latest result of the metrics sampler.
     PublishSample {
         /// The sampler's result.
-        observation: Arc<SamplerOutput>,
+        output: Arc<SamplerOutput>,
         /// The encoded health summary that is sent to other nodes.
         encoded_digest: Vec<u8>,
     },
@@ -143,11 +143,11 @@ pub enum Detail {
 #[derive(Default)]
 pub struct SamplerOutput {
     /// The node's health and recent history.
-    pub digest: Arc<Digest>,
+    pub digest: Arc<HealthDigest>,
     /// Process and machine statistics.
     pub host_stats: HostStats,
     /// The shard master's answer to this node's report of its load.
-    pub forecast: Option<Forecast>,
+    pub load_forecast: Option<Forecast>,
     /// The shard master's last answer to this node's report of its state.
     pub plan_status: Option<Arc<PlanStatus>>,
 }
@@ -209,20 +209,20 @@ impl<T: Any> PendingResponse<T> {
 
 /// Sends a query to core 0 immediately. The returned future yields `None` if no response arrives in time.
 pub(super) fn query<T: Any, Q: FnOnce(Responder<T>) -> Query>(
-    inbox: &Inbox,
-    question: Q,
+    inbox: &QuerySender,
+    make_query: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
-    let PendingResponse(receiver, _) = submit(inbox, question);
+    let PendingResponse(receiver, _) = submit(inbox, make_query);
     async move { with_timeout(QUERY_TIMEOUT, receiver.recv_async()).await?.ok().map(downcast_response) }
 }
 
 /// Sends a query to core 0, and returns the receiver for its response.
 pub fn submit<T>(
-    inbox: &Inbox,
-    question: impl FnOnce(Responder<T>) -> Query,
+    inbox: &QuerySender,
+    make_query: impl FnOnce(Responder<T>) -> Query,
 ) -> PendingResponse<T> {
     let (sender, receiver) = flume::bounded(1);
-    inbox.post(question(Responder(sender, PhantomData)));
+    inbox.post(make_query(Responder(sender, PhantomData)));
     PendingResponse(receiver, PhantomData)
 }
 

@@ -20,7 +20,7 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::Reason;
 use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, PlacementOperation};
 
-use super::query::{Inbox, MemberIdentity, Query, Responder, submit};
+use super::query::{MemberIdentity, Query, QuerySender, Responder, submit};
 use super::replacement::{advance_replacement, is_member};
 use super::threads;
 
@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 ///
 /// # Errors
 /// If the thread cannot be spawned.
-pub fn spawn_thread(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
+pub fn spawn_thread(inbox: QuerySender) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     let (sender, refused) = flume::bounded::<Vec<(NodeId, bool)>>(1);
     let run = move || {
         for (node, is_overdue) in refused.iter().flatten() {
@@ -57,7 +57,7 @@ pub fn spawn_thread(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     clippy::disallowed_methods,
     reason = "this thread is no core, and has no timer to wake it"
 )]
-fn replace_node(node: NodeId, inbox: &Inbox) {
+fn replace_node(node: NodeId, inbox: &QuerySender) {
     let mut step = pin!(advance_replacement(node, None, inbox));
     loop {
         match step.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -74,7 +74,7 @@ fn replace_node(node: NodeId, inbox: &Inbox) {
 }
 
 /// Accepts `node` if it reuses the ID of a removed node. Returns the accepted incarnation, if any.
-fn readmit(node: NodeId, inbox: &Inbox) -> Option<Incarnation> {
+fn readmit(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
     let look_up = |new_incarnation| {
         query_core(inbox, |responder| Query::NodeIdentity { node, new_incarnation, responder })??
             .ok()
@@ -84,8 +84,8 @@ fn readmit(node: NodeId, inbox: &Inbox) -> Option<Incarnation> {
     let is_free = |&group: &GroupId| {
         let operation = GroupOperation::Members {};
         let query = |reply| Query::Membership { group, operation, author: None, reply };
-        let asked = query_core(inbox, query);
-        matches!(asked, Some(AdminOutcome::Group(Ok(it))) if can_admit(&it, node, incarnation))
+        let response = query_core(inbox, query);
+        matches!(response, Some(AdminOutcome::Group(Ok(it))) if can_admit(&it, node, incarnation))
     };
     // Check the groups first: that rules out a node that only lost its disk, without querying the shard master, which
     // logs every query.
@@ -111,7 +111,10 @@ fn can_admit(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> 
     members.committed && (is_named || !is_member(members, node))
 }
 
-fn query_core<T: 'static>(inbox: &Inbox, query: impl FnOnce(Responder<T>) -> Query) -> Option<T> {
+fn query_core<T: 'static>(
+    inbox: &QuerySender,
+    query: impl FnOnce(Responder<T>) -> Query,
+) -> Option<T> {
     submit(inbox, query).recv_timeout(QUERY_TIMEOUT).ok()
 }
 
@@ -150,13 +153,13 @@ mod tests {
     #[test]
     fn group_with_another_incarnation_blocks_readmission() {
         let (old, new) = (Incarnation(1), Incarnation(2));
-        let without = GroupMembers { committed: true, ..GroupMembers::default() };
+        let no_incarnation = GroupMembers { committed: true, ..GroupMembers::default() };
         let with = |named: Option<Incarnation>| GroupMembers {
             voters: vec![N4],
             incarnations: named.map(|it| (N4, it)).into_iter().collect(),
-            ..without.clone()
+            ..no_incarnation.clone()
         };
-        assert!(can_admit(&without, N4, new) && can_admit(&with(Some(new)), N4, new));
+        assert!(can_admit(&no_incarnation, N4, new) && can_admit(&with(Some(new)), N4, new));
         assert!(!can_admit(&with(Some(old)), N4, new) && !can_admit(&with(None), N4, new));
         assert!(!can_admit(&GroupMembers::default(), N4, new), "its leaving is not committed");
     }

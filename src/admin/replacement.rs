@@ -35,9 +35,9 @@ use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_reactor::{AdminOutcome, GroupError, GroupMembers, GroupOperation, GroupRefusal};
 
-use super::call::Context;
+use super::context::Context;
 use super::http::{HttpResponse, result_response, text};
-use super::query::{Inbox, MemberIdentity, Query, query};
+use super::query::{MemberIdentity, Query, QuerySender, query};
 
 const CONCURRENT_QUERIES: usize = 64;
 
@@ -96,15 +96,15 @@ struct ReplaceRequest {
     incarnation: Option<Incarnation>,
 }
 
-pub(super) async fn handle_member(call: &Context<'_>) -> HttpResponse {
-    let &Context { parameter: name, inbox, .. } = call;
+pub(super) async fn handle_member(context: &Context<'_>) -> HttpResponse {
+    let &Context { path_param: name, inbox, .. } = context;
     let Ok(node) = name.parse::<NodeId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no node: try /member/n2\n"));
     };
-    if call.request.method() != Method::POST {
+    if context.request.method() != Method::POST {
         return result_response(&identity_of(node, None, inbox).await.map(|known| known.0));
     }
-    match call.body::<ReplaceRequest>("request") {
+    match context.body::<ReplaceRequest>("request") {
         Ok(wanted) => result_response(&advance_replacement(node, wanted.incarnation, inbox).await),
         Err(cause) => text(StatusCode::BAD_REQUEST, cause),
     }
@@ -113,7 +113,7 @@ pub(super) async fn handle_member(call: &Context<'_>) -> HttpResponse {
 async fn identity_of(
     node: NodeId,
     new_incarnation: Option<Incarnation>,
-    inbox: &Inbox,
+    inbox: &QuerySender,
 ) -> Result<(MemberIdentity, Vec<GroupId>), GroupRefusal> {
     let answered =
         query(inbox, move |responder| Query::NodeIdentity { node, new_incarnation, responder });
@@ -134,7 +134,7 @@ async fn identity_of(
 pub(super) async fn advance_replacement(
     node: NodeId,
     wanted: Option<Incarnation>,
-    inbox: &Inbox,
+    inbox: &QuerySender,
 ) -> Result<Replacement, GroupRefusal> {
     let (identity, all) = identity_of(node, None, inbox).await?;
     let incarnation = choose(&identity, wanted)?;
@@ -142,9 +142,9 @@ pub(super) async fn advance_replacement(
     let is_first = identity.generation == 0 && identity.incarnation == Some(incarnation);
     let (mut groups, mut is_named) = (Vec::new(), false);
     for some in all.chunks(CONCURRENT_QUERIES) {
-        let ask = |&group| query_group(group, GroupOperation::Members {}, inbox);
-        let asked: Vec<_> = some.iter().map(ask).collect();
-        for (&group, answered) in some.iter().zip(asked) {
+        let send_query = |&group| query_group(group, GroupOperation::Members {}, inbox);
+        let responses: Vec<_> = some.iter().map(send_query).collect();
+        for (&group, answered) in some.iter().zip(responses) {
             let mut members = answered.await;
             if let Ok(members) = &mut members {
                 is_named |= members.incarnations.contains_key(&node);
@@ -177,7 +177,7 @@ fn choose(
     let MemberIdentity { node, incarnation: known, generation, .. } = *identity;
     // The accepted incarnation is a candidate too, because some groups may still have to add it.
     let present = known.filter(|_| generation > 0 || identity.up);
-    let refusal = |reason, message, remedy: &str| {
+    let reject = |reason, message, remedy: &str| {
         Err(GroupRefusal { reason, message, remedy: remedy.to_owned() })
     };
     let incarnation = match (wanted, &identity.refused[..]) {
@@ -185,20 +185,20 @@ fn choose(
         (Some(wanted), _) => {
             let message = format!("{node} does not try to connect as incarnation {wanted}");
             let remedy = "start it on its new data directory; /status names who is refused";
-            return refusal(GroupError::Invalid, message, remedy);
+            return reject(GroupError::Invalid, message, remedy);
         }
         (None, &[one]) => one,
         (None, &[]) => present.ok_or_else(|| no_replacement_error(node))?,
         (None, several) => {
             let names: Vec<String> = several.iter().map(Incarnation::to_string).collect();
             let message = format!("{node} tries to connect as {}", names.join(" and as "));
-            return refusal(GroupError::Invalid, message, "name one with --incarnation");
+            return reject(GroupError::Invalid, message, "name one with --incarnation");
         }
     };
     match known {
         Some(old) if identity.up && old != incarnation => {
             let message = format!("{node} is up as incarnation {old}");
-            refusal(GroupError::NodeUp, message, "stop it first: its data is not lost")
+            reject(GroupError::NodeUp, message, "stop it first: its data is not lost")
         }
         _ => Ok(incarnation),
     }
@@ -218,7 +218,7 @@ async fn advance_in_group(
     node: NodeId,
     incarnation: Incarnation,
     members: Result<GroupMembers, GroupRefusal>,
-    inbox: &Inbox,
+    inbox: &QuerySender,
 ) -> Result<Option<GroupReplacement>, GroupRefusal> {
     let begun = ReplacementStep::Begun;
     let members = match members {
@@ -242,13 +242,13 @@ pub(super) fn is_member(members: &GroupMembers, node: NodeId) -> bool {
 }
 
 fn current_step(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> ReplacementStep {
-    let settled = members.committed && members.outgoing.is_empty();
+    let is_stable = members.committed && members.outgoing.is_empty();
     let named = members.incarnations.get(&node) == Some(&incarnation);
     if !named {
         ReplacementStep::Begun
-    } else if settled && !members.voters_next.contains(&node) {
+    } else if is_stable && !members.voters_next.contains(&node) {
         ReplacementStep::Done
-    } else if settled || members.voters.contains(&node) {
+    } else if is_stable || members.voters.contains(&node) {
         // The new incarnation votes only after the old one's removal was committed.
         ReplacementStep::OldOut
     } else {
@@ -260,7 +260,7 @@ fn current_step(members: &GroupMembers, node: NodeId, incarnation: Incarnation) 
 fn query_group(
     group: GroupId,
     operation: GroupOperation,
-    inbox: &Inbox,
+    inbox: &QuerySender,
 ) -> impl Future<Output = Result<GroupMembers, GroupRefusal>> + use<> {
     let answered =
         query(inbox, move |reply| Query::Membership { group, operation, author: None, reply });

@@ -4,12 +4,12 @@ use std::pin::Pin;
 
 use hyper::{Method, StatusCode};
 
-use super::call::Context;
+use super::context::Context;
 use super::http::{HttpResponse, text};
-use super::rights::Permission::{
+use super::permission::Permission::{
     self, ChangeCluster, EditUsers, ListUsers, ManageNode, ReadKeyNames, ReadStatus,
 };
-use super::{access, cluster, monitoring, replacement};
+use super::{cluster, monitoring, replacement, users};
 use RouteAccess::{DependsOnBody, Public, Requires};
 
 /// Every route of the administration port. HEAD is served wherever GET is.
@@ -43,10 +43,10 @@ pub static ROUTES: &[Route] = &[
     post_route("/member/<node>", Requires(ChangeCluster), |call| {
         Box::pin(replacement::handle_member(call))
     }),
-    get_route("/users", Requires(ListUsers), |call| Box::pin(access::handle_users(call)))
+    get_route("/users", Requires(ListUsers), |call| Box::pin(users::handle_users(call)))
         .example(None),
-    post_route("/users", Requires(EditUsers), |call| Box::pin(access::edit_users(call))),
-    post_route("/reload", Requires(ManageNode), |call| Box::pin(access::handle_reload(call))),
+    post_route("/users", Requires(EditUsers), |call| Box::pin(users::edit_users(call))),
+    post_route("/reload", Requires(ManageNode), |call| Box::pin(users::handle_reload(call))),
 ];
 
 /// One method at one path of the administration port.
@@ -115,8 +115,8 @@ impl<'a> RequestTarget<'a> {
         let route = self.route(self.method).or(self.route("POST"));
         match route.map_or(unlisted, |route| route.permission) {
             Public => None,
-            Requires(right) => Some(right),
-            DependsOnBody(right_of) => Some(right_of(body)),
+            Requires(permission) => Some(permission),
+            DependsOnBody(permission_for) => Some(permission_for(body)),
         }
     }
 
@@ -124,9 +124,9 @@ impl<'a> RequestTarget<'a> {
         ROUTES.iter().find_map(|route| route.parameter(self.path)).unwrap_or_default()
     }
 
-    pub(super) async fn dispatch(&self, call: &Context<'_>) -> HttpResponse {
+    pub(super) async fn dispatch(&self, context: &Context<'_>) -> HttpResponse {
         if let Some(route) = self.route(self.method) {
-            return (route.handler)(call).await;
+            return (route.handler)(context).await;
         }
         let allowed = match (self.route("GET"), self.route("POST")) {
             (Some(_), Some(_)) => "GET or POST\n",

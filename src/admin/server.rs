@@ -23,13 +23,13 @@ use sunstar_base::{ClusterId, Micros};
 use sunstar_metrics::HostStats;
 use sunstar_tls::NodeTls;
 
-use super::admission::handle_request;
-use super::call::UsageUpdater;
+use super::auth::handle_request;
+use super::cluster_header;
+use super::context::UsageUpdater;
+use super::csrf::HostNames;
 use super::http::text;
-use super::identity;
-use super::pages::HostNames;
-use super::polling::Poller;
-use super::query::{Inbox, Query};
+use super::poller::Poller;
+use super::query::{Query, QuerySender};
 use super::routes::RequestTarget;
 use super::threads;
 use super::timeout::{POLL_INTERVAL, with_timeout};
@@ -37,7 +37,7 @@ use super::transport::Transport;
 
 const LOG_TARGET: &str = "sunstar_io::admin::server";
 
-/// Bytes of lockable memory that the executor demands.
+/// The bytes of lockable memory that the glommio executor requires.
 pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
 const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may take to begin its first request.
@@ -52,8 +52,8 @@ const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 pub struct Server {
     cluster: ClusterId,
     connections: flume::Sender<(TcpStream, ConnectionContext)>,
-    /// Each open connection has a reference to the inbox, so the references count the connections.
-    inbox: Arc<Inbox>,
+    /// Sends queries to core 0. Each open connection holds a clone, so the reference count counts connections.
+    inbox: Arc<QuerySender>,
     update_usage: UsageUpdater,
     /// Whether the last connection exceeded the limit, so that the warning is logged only once.
     is_refusing: Cell<bool>,
@@ -65,7 +65,7 @@ struct ConnectionContext {
     tls: Option<NodeTls>,
     accepts_plain: bool,
     hosts: HostNames,
-    inbox: Arc<Inbox>,
+    inbox: Arc<QuerySender>,
     update_usage: UsageUpdater,
 }
 
@@ -77,7 +77,7 @@ impl Server {
     /// If a thread or a descriptor cannot be created.
     pub fn start(
         cluster: ClusterId,
-        inbox: Inbox,
+        inbox: QuerySender,
         update_usage: fn(HostStats) -> HostStats,
         allows_io_uring: bool,
     ) -> io::Result<Self> {
@@ -176,18 +176,18 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
         _ => return,
     };
     let lacks_tls = transport.is_plain() && !accepts_plain;
-    let has_asked = &Cell::new(false);
+    let has_request = &Cell::new(false);
     let service = service_fn(|request: Request<Incoming>| async move {
-        has_asked.set(true);
+        has_request.set(true);
         let is_probe =
             RequestTarget::new(request.method(), request.uri().path()).permission(&[]).is_none();
         Ok::<_, Infallible>(match (lacks_tls, is_probe) {
             (false, _) => {
-                let answer = match identity::check_cluster(request.headers(), *cluster) {
-                    Some(refusal) => refusal,
+                let response = match cluster_header::check_cluster(request.headers(), *cluster) {
+                    Some(rejection) => rejection,
                     None => handle_request(request, *address, inbox, hosts, *update_usage).await,
                 };
-                identity::with_cluster_header(answer, *cluster)
+                cluster_header::with_cluster_header(response, *cluster)
             }
             // A kubelet has no client certificate, so plaintext probes get the status code without details.
             (true, true) => {
@@ -204,7 +204,7 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
     // Scripts with `nc` close their sending half, and then wait for the answer.
     let served = http1::Builder::new().half_close(true).serve_connection(transport, service);
     match with_timeout(CONNECTION_TIMEOUT, served).await {
-        Some(Err(error)) if is_hang_up(&error, has_asked.get()) => {
+        Some(Err(error)) if is_hang_up(&error, has_request.get()) => {
             tracing::debug!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
         Some(Err(error)) => {
@@ -215,10 +215,10 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
 }
 
 /// Whether the client disconnected, as health checks do with a reset or before reading the response.
-fn is_hang_up(error: &hyper::Error, has_asked: bool) -> bool {
+fn is_hang_up(error: &hyper::Error, has_request: bool) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected};
     let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
-    has_asked && error.is_incomplete_message()
+    has_request && error.is_incomplete_message()
         || cause.is_some_and(|it| matches!(it.kind(), BrokenPipe | ConnectionReset | NotConnected))
 }
 
@@ -238,7 +238,8 @@ mod tests {
     #[test]
     fn answers_are_sent_without_delay() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let server = Server::start(ClusterId(7), Inbox::new(drop), |host| host, false).unwrap();
+        let server =
+            Server::start(ClusterId(7), QuerySender::new(drop), |host| host, false).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let stream = listener.accept().unwrap().0;
         server.serve(stream.try_clone().unwrap(), HostNames::new([].into_iter()), None, true);
@@ -249,7 +250,7 @@ mod tests {
     fn without_glommio_a_half_closed_connection_is_served_beside_a_silent_one() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (sender, queries) = flume::unbounded();
-        let inbox = Inbox::new(move |query| _ = sender.send(query));
+        let inbox = QuerySender::new(move |query| _ = sender.send(query));
         let server = Server::start(ClusterId(7), inbox, |host| host, false).unwrap();
         let [_silent, mut client] = [(); 2].map(|()| {
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

@@ -10,12 +10,12 @@ use sunstar_base::Micros;
 /// How often an open connection checks its timeouts.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Returns the output of `awaited`, or `None` after `span`. Sets no timer, because every connection is polled periodically.
+/// Returns the output of `future`, or `None` after `span`. Sets no timer, because every connection is polled periodically.
 #[expect(clippy::disallowed_methods, reason = "the port's timeouts are no part of a protocol")]
-pub(super) async fn with_timeout<T>(span: Micros, awaited: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn with_timeout<T>(span: Micros, future: impl Future<Output = T>) -> Option<T> {
     let until = Instant::now() + Duration::from_micros(span.0);
     let late = poll_fn(|_| if Instant::now() >= until { Poll::Ready(None) } else { Poll::Pending });
-    async { Some(awaited.await) }.or(late).await
+    async { Some(future.await) }.or(late).await
 }
 
 #[cfg(test)]

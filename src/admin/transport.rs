@@ -1,4 +1,4 @@
-//! An administration connection with hyper's traits, and with TLS if the client begins a handshake.
+//! Adapts an admin connection to hyper's I/O traits, using TLS if the client begins a handshake.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

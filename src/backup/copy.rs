@@ -8,10 +8,10 @@ use sunstar_wire::backup::{
     BackupStep, FETCH_SLOTS_MAX, FetchReply, FetchRequest, SNAPSHOT_LIFETIME,
 };
 
-use crate::chain::{BackupIds, BackupWriter, Damage, FILE_TARGET_BYTES, RestorePoint, Verifier};
 use crate::cut::{ConsistentCut, CutFinder};
-use crate::host::{BackupError, BackupIo, Progress, Replica, Request, request_all};
-use crate::rotation::SourceQueue;
+use crate::files::{BackupIds, BackupWriter, Damage, FILE_TARGET_BYTES, RestorePoint, Verifier};
+use crate::io::{BackupError, BackupIo, Progress, Replica, Request, request_all};
+use crate::source_queue::SourceQueue;
 
 /// An open backup, to which restore points can be added.
 pub struct Backup {
@@ -91,9 +91,9 @@ impl Backup {
 
     /// Fails if a group's log index has decreased since the last consistent state. Those are linearizable, so the
     /// cluster was rebuilt or has lost writes, and its state must not become the newest restore point.
-    fn check_no_rollback(&mut self, moment: &ConsistentCut) -> Result<(), BackupError> {
-        for (Replica { group, .. }, image) in &moment.snapshots {
-            if self.log_indices.insert(*group, image.index).is_some_and(|last| image.index < last) {
+    fn check_no_rollback(&mut self, cut: &ConsistentCut) -> Result<(), BackupError> {
+        for (Replica { group, .. }, pin) in &cut.snapshots {
+            if self.log_indices.insert(*group, pin.index).is_some_and(|last| pin.index < last) {
                 return Err(BackupError::Fatal(format!(
                     "{group} has lost writes since the last cut, as in a cluster that was rebuilt; keep this backup, and \
                      choose a new location"
@@ -106,29 +106,29 @@ impl Backup {
     fn copy_slots(
         &mut self,
         host: &mut dyn BackupIo,
-        moment: &ConsistentCut,
+        cut: &ConsistentCut,
     ) -> Result<(), BackupError> {
-        let mut tasks = self.plan_tasks(moment);
+        let mut tasks = self.plan_tasks(cut);
         let mut slots_left: usize = tasks.values().map(|task| task.slots.len()).sum();
-        let (mut rotation, mut renewed) = (SourceQueue::default(), moment.time);
+        let (mut rotation, mut renewed) = (SourceQueue::default(), cut.time);
         tasks.keys().for_each(|&source| rotation.push_back(source));
         while let Some(shares) = rotation.take_next(host.exchange_bytes_max()) {
             let sources: Vec<_> = shares.keys().copied().collect();
             let responses = request_all(host, &sources, |source| {
                 let (CopyTask { slots, next_chunk }, index) =
-                    (&tasks[&source], moment.snapshots[&source].index);
+                    (&tasks[&source], cut.snapshots[&source].index);
                 let stored = |&slot| (slot, self.writer.verifier().content_hash(slot));
                 let slots = slots.iter().take(FETCH_SLOTS_MAX).map(stored).collect();
                 let fetch =
                     FetchRequest { index, bytes: shares[&source], next_chunk: *next_chunk, slots };
                 Request::Backup(self.id, BackupStep::Fetch(fetch))
             });
-            let (mut paced, mut is_hurried) = (VecMap::<NodeId, usize>::new(), false);
+            let (mut paced, mut is_urgent) = (VecMap::<NodeId, usize>::new(), false);
             for (source, response) in sources.into_iter().zip(responses) {
                 let task = tasks.get_mut(&source).expect("each turn has its task");
                 let (response, before) = (response?, task.slots.len());
                 let bytes = self.store_response(host, source, task, &response.value)?;
-                is_hurried |= response.is_urgent;
+                is_urgent |= response.forbids_throttling;
                 *paced.entry(source.node).or_default() += bytes;
                 slots_left -= before - task.slots.len();
                 if task.slots.len() == before {
@@ -137,7 +137,7 @@ impl Backup {
                     rotation.push_back(source);
                 }
             }
-            if is_hurried {
+            if is_urgent {
                 paced.clear();
             }
             let busiest_node_bytes = paced.values().copied().max().unwrap_or(0);
@@ -149,14 +149,14 @@ impl Backup {
     }
 
     /// Returns the slots to copy from each replica, skipping groups whose content the backup already has.
-    fn plan_tasks(&self, moment: &ConsistentCut) -> VecMap<Replica, CopyTask> {
+    fn plan_tasks(&self, cut: &ConsistentCut) -> VecMap<Replica, CopyTask> {
         let mut tasks: VecMap<Replica, CopyTask> = VecMap::new();
-        for (slot, (source, _)) in Slot::all().zip(&moment.slot_sources) {
+        for (slot, (source, _)) in Slot::all().zip(&cut.slot_sources) {
             tasks.entry(*source).or_default().slots.push_back(slot);
         }
         tasks.retain(|source, task| {
             let stored = task.slots.iter().map(|&slot| self.writer.verifier().content_hash(slot));
-            stored.fold(0, u64::wrapping_add) != moment.snapshots[source].content_hash
+            stored.fold(0, u64::wrapping_add) != cut.snapshots[source].content_hash
         });
         tasks
     }

@@ -21,7 +21,7 @@ use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, WallTime};
 use sunstar_wire::backup::{BackupStep, PAUSE_MAX, PinInfo};
 use sunstar_wire::map::ClusterView;
 
-use crate::host::{BackupError, BackupIo, Replica, Request, request_all};
+use crate::io::{BackupError, BackupIo, Replica, Request, request_all};
 
 /// The initial time limit for pausing writes. It grows if the cluster is too slow.
 const WRITE_PAUSE_MIN: Micros = Micros::from_millis(100);
@@ -73,8 +73,8 @@ impl CutFinder {
             self.pin_until_consistent(host, &sources, &paused, None)
         };
         request_all(host, &paused, |replica| {
-            let image = collected.as_ref().ok().and_then(|(_, snapshots)| snapshots.get(&replica));
-            let keep_index = image.map(|it| it.index);
+            let pin = collected.as_ref().ok().and_then(|(_, snapshots)| snapshots.get(&replica));
+            let keep_index = pin.map(|it| it.index);
             Request::Backup(self.backup_id, BackupStep::Resume { keep_index })
         });
         let (time, snapshots) = collected?;
@@ -175,22 +175,22 @@ impl CutFinder {
         paused: &[Replica],
         renewed_until: Option<WallTime>,
     ) -> Result<(WallTime, VecMap<Replica, PinInfo>), BackupError> {
-        let (mut asked, begun) = (paused, host.now());
+        let (mut targets, started) = (paused, host.now());
         let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.write_pause_limit };
         for _ in 0..PIN_ATTEMPTS_MAX {
-            let mut images = self.pin_snapshots(host, asked, pause)?;
-            images.retain(|replica, _| sources.binary_search(replica).is_ok());
+            let mut pins = self.pin_snapshots(host, targets, pause)?;
+            pins.retain(|replica, _| sources.binary_search(replica).is_ok());
             let time = host.now();
             let mut is_confirmed = true;
             let reads = request_all(host, sources, |_| Request::Read);
             for (read, source) in reads.into_iter().zip(sources) {
-                is_confirmed &= read?.index == images[source].index;
+                is_confirmed &= read?.index == pins[source].index;
             }
             if is_confirmed {
                 self.write_pause_limit =
                     Micros(self.write_pause_limit.0 - self.write_pause_limit.0 / 16)
                         .max(WRITE_PAUSE_MIN);
-                return Ok((time, images));
+                return Ok((time, pins));
             }
             if let Some(until) = renewed_until {
                 if host.now().0 >= until.0 {
@@ -200,13 +200,13 @@ impl CutFinder {
                 // backup's own pause.
                 continue;
             }
-            if images.values().any(|image| !image.is_paused) {
-                let is_outlasted = host.now().0.saturating_sub(begun.0) >= PAUSE_MAX.0;
-                self.renews_write_pause = is_outlasted && self.write_pause_limit > WRITE_PAUSE_MIN;
+            if pins.values().any(|pin| !pin.is_paused) {
+                let is_overdue = host.now().0.saturating_sub(started.0) >= PAUSE_MAX.0;
+                self.renews_write_pause = is_overdue && self.write_pause_limit > WRITE_PAUSE_MIN;
                 self.write_pause_limit = Micros(2 * self.write_pause_limit.0).min(PAUSE_MAX);
                 break;
             }
-            (asked, pause) = (sources, Micros(0));
+            (targets, pause) = (sources, Micros(0));
         }
         Err(BackupError::Transient(
             "the groups kept changing during the pause, as they do under slow scripts".to_owned(),
@@ -220,37 +220,37 @@ impl CutFinder {
         proposal_pause: Micros,
     ) -> Result<VecMap<Replica, PinInfo>, BackupError> {
         let pin = |_| Request::Backup(self.backup_id, BackupStep::PinSnapshot { proposal_pause });
-        let mut images = VecMap::new();
+        let mut pins = VecMap::new();
         for (response, &replica) in request_all(host, replicas, pin).into_iter().zip(replicas) {
             let image =
                 PinInfo::parse(&response?.value).map_err(|error| replica.transient_error(error))?;
-            images.insert(replica, image);
+            pins.insert(replica, image);
         }
-        Ok(images)
+        Ok(pins)
     }
 }
 
-/// Finds the pinned snapshot (image) that holds each slot.
+/// Finds the pinned snapshot that holds each slot.
 ///
 /// The group that serves a slot has its content. If none does, the last group that served it still has it frozen.
-/// Earlier owners may have outdated frozen copies, so a frozen copy counts only if it is the only one and no group
-/// was overlooked. `has_all_groups`: there is an image of each group in a map, and none of them has seen a newer
-/// map, under which it could have given a slot to some other group.
+/// Earlier owners may have outdated frozen copies, so a frozen copy counts only if it is the only one and no group was
+/// overlooked. `has_all_groups`: there is a snapshot of each group in a map, and none of them has seen a newer map,
+/// under which it could have given a slot to some other group.
 pub(crate) fn locate_slots(
-    images: &VecMap<Replica, PinInfo>,
+    pins: &VecMap<Replica, PinInfo>,
     has_all_groups: bool,
 ) -> Result<Vec<(Replica, i64)>, BackupError> {
     let mut holders = vec![None; SLOT_COUNT.into()];
     let mut frozen_copies = vec![0_u32; SLOT_COUNT.into()];
-    for (&replica, image) in images.iter().filter(|_| has_all_groups) {
-        for (slot, ahead) in image.frozen_slots.iter() {
+    for (&replica, pin) in pins.iter().filter(|_| has_all_groups) {
+        for (slot, ahead) in pin.frozen_slots.iter() {
             let copies = &mut frozen_copies[slot.position()];
             *copies += 1;
             holders[slot.position()] = (*copies == 1).then_some((replica, ahead));
         }
     }
-    for (&replica, image) in images {
-        for (slot, ahead) in image.served_slots.iter() {
+    for (&replica, pin) in pins {
+        for (slot, ahead) in pin.served_slots.iter() {
             holders[slot.position()] = Some((replica, ahead));
         }
     }

@@ -14,21 +14,21 @@
 //!
 //! The crate does no I/O: its [`BackupIo`] does. Format: `schema/backup.md`.
 
-mod chain;
+mod compression;
 mod copy;
 mod cut;
-mod host;
-mod marker;
-mod packing;
-mod rotation;
+mod files;
+mod io;
+mod restore_marker;
+mod source_queue;
 #[cfg(test)]
 mod tests;
 
-pub use chain::{
+pub use compression::{compress_file, decompress_file};
+pub use copy::Backup;
+pub use files::{
     BackupFile, BackupIds, Damage, FILE_BYTES_MAX, RestorePoint, Verifier, file_name,
     parse_file_number,
 };
-pub use copy::Backup;
-pub use host::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, Replica, Request, Response};
-pub use marker::RESTORE_MARKER;
-pub use packing::{compress_file, decompress_file};
+pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, Replica, Request, Response};
+pub use restore_marker::RESTORE_MARKER;

@@ -7,8 +7,8 @@ use sunstar_base::{
 use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotPieces};
 use sunstar_wire::backup::{PinInfo, SlotOffsets};
 
-use crate::chain::BackupWriter;
 use crate::cut::locate_slots;
+use crate::files::BackupWriter;
 use crate::{BackupFile, BackupIds, Damage, Replica, Verifier};
 
 fn test_slot() -> Slot {
@@ -136,10 +136,10 @@ fn a_frozen_slot_is_used_only_if_no_newer_copy_can_exist() {
     let rest = PinInfo { served_slots, ..PinInfo::default() };
     let owner = PinInfo { served_slots: one.clone(), ..PinInfo::default() };
     let froze = PinInfo { frozen_slots: one, ..PinInfo::default() };
-    let holder = |images: &[&PinInfo], has_all_groups| {
+    let holder = |pins: &[&PinInfo], has_all_groups| {
         let replicas = (1..).map(|group| Replica { group: GroupId(group), node: NodeId(1) });
-        let images: VecMap<_, _> = replicas.zip(images.iter().copied().cloned()).collect();
-        locate_slots(&images, has_all_groups).ok().map(|all| all[test_slot().position()].0.group.0)
+        let pins: VecMap<_, _> = replicas.zip(pins.iter().copied().cloned()).collect();
+        locate_slots(&pins, has_all_groups).ok().map(|all| all[test_slot().position()].0.group.0)
     };
     assert_eq!(holder(&[&rest, &owner, &froze], true), Some(2));
     assert_eq!(holder(&[&rest, &froze, &owner], false), Some(3));

@@ -168,8 +168,8 @@ impl Bytes {
             return Self::from_words(words, bytes.len());
         }
         let mut words: Rc<[u64]> = iter::repeat_n(0, bytes.len().div_ceil(WORD_BYTES)).collect();
-        let own = Rc::get_mut(&mut words).expect("nobody else has it yet");
-        bytemuck::cast_slice_mut(own)[..bytes.len()].copy_from_slice(bytes);
+        let unique = Rc::get_mut(&mut words).expect("nobody else has it yet");
+        bytemuck::cast_slice_mut(unique)[..bytes.len()].copy_from_slice(bytes);
         Self { storage: Storage::Copied(words), length: bytes.len() }
     }
 

@@ -59,8 +59,8 @@ mod tests {
         assert_eq!(call, b"\x03\0\0\0SET\0\0\0\0\x02\0\0\0\0\xff");
         assert_eq!(arguments_of(&call), Some(vec![&b"SET"[..], b"", b"\0\xff"]));
         let whole = [7, 11];
-        for cut in (0..call.len()).filter(|cut| !whole.contains(cut)) {
-            assert_eq!(arguments_of(&call[..cut]), None, "cut at {cut}");
+        for length in (0..call.len()).filter(|length| !whole.contains(length)) {
+            assert_eq!(arguments_of(&call[..length]), None, "cut at {length}");
         }
         assert_eq!(arguments_of(&u32::MAX.to_le_bytes()), None);
     }

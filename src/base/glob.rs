@@ -60,9 +60,9 @@ impl Budget {
     pub fn matches(&mut self, pattern: &[u8], text: &[u8]) -> Option<bool> {
         self.remaining_steps = self.remaining_steps.saturating_sub(Self::BASE_MATCH_COST);
         matches_metered(pattern, text, &mut |steps| {
-            let left = self.remaining_steps.checked_sub(steps);
-            self.remaining_steps = left.unwrap_or(0);
-            left.is_some()
+            let remaining = self.remaining_steps.checked_sub(steps);
+            self.remaining_steps = remaining.unwrap_or(0);
+            remaining.is_some()
         })
     }
 
@@ -96,7 +96,7 @@ struct Segment<'a> {
 }
 
 /// The error returned when the metering callback aborts the match.
-struct Aborted;
+struct MatchAborted;
 
 struct Matcher<'a, F> {
     report_steps: &'a mut F,
@@ -105,10 +105,10 @@ struct Matcher<'a, F> {
 }
 
 impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
-    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> Result<bool, Aborted> {
-        while let Some(part) = self.next_token(&mut pattern)? {
+    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> Result<bool, MatchAborted> {
+        while let Some(token) = self.next_token(&mut pattern)? {
             match text.split_off_first() {
-                Some(&byte) if part.matches(byte) => {}
+                Some(&byte) if token.matches(byte) => {}
                 _ => return Ok(false),
             }
         }
@@ -126,8 +126,8 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
             if pattern.is_empty() {
                 return Ok(self.match_prefix(segment, &text[text.len() - segment.width..])?.0);
             }
-            let Some(place) = self.find(segment, text)? else { return Ok(false) };
-            text = &text[place + segment.width..];
+            let Some(offset) = self.find(segment, text)? else { return Ok(false) };
+            text = &text[offset + segment.width..];
         }
     }
 
@@ -136,14 +136,14 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         &mut self,
         pattern: &mut &'p [u8],
         width_max: usize,
-    ) -> Result<Option<Segment<'p>>, Aborted> {
+    ) -> Result<Option<Segment<'p>>, MatchAborted> {
         let mut segment = Segment { pattern, width: 0, is_literal: true };
-        while let Some(part) = self.next_token(pattern)? {
+        while let Some(token) = self.next_token(pattern)? {
             if segment.width == width_max {
                 return Ok(None);
             }
             segment.width += 1;
-            segment.is_literal &= matches!(part, Token::Byte(_));
+            segment.is_literal &= matches!(token, Token::Byte(_));
         }
         segment.pattern = &segment.pattern[..segment.pattern.len() - pattern.len()];
         Ok(Some(segment))
@@ -151,8 +151,8 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Consumes the pattern's next token. Returns `None` at a star or at the end.
     #[inline]
-    fn next_token(&mut self, pattern: &mut &[u8]) -> Result<Option<Token>, Aborted> {
-        let (part, rest) = match *pattern {
+    fn next_token(&mut self, pattern: &mut &[u8]) -> Result<Option<Token>, MatchAborted> {
+        let (token, rest) = match *pattern {
             [] | [b'*', ..] => return Ok(None),
             [b'?', rest @ ..] => (Token::Any, rest),
             [b'[', rest @ ..] => self.parse_class(rest)?,
@@ -160,12 +160,12 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         };
         *pattern = rest;
         self.charge_steps(1)?;
-        Ok(Some(part))
+        Ok(Some(token))
     }
 
     /// Parses a character class after its `[`, and also returns the rest of the pattern. An unterminated class extends
     /// to the end.
-    fn parse_class<'p>(&mut self, source: &'p [u8]) -> Result<(Token, &'p [u8]), Aborted> {
+    fn parse_class<'p>(&mut self, source: &'p [u8]) -> Result<(Token, &'p [u8]), MatchAborted> {
         let negated = source.strip_prefix(b"^");
         let (mut members, mut set) = (negated.unwrap_or(source), ByteSet::default());
         let rest = loop {
@@ -189,10 +189,10 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         &mut self,
         segment: Segment<'_>,
         text: &[u8],
-    ) -> Result<(bool, usize), Aborted> {
+    ) -> Result<(bool, usize), MatchAborted> {
         let mut source = segment.pattern;
         for &byte in &text[..segment.width] {
-            if self.next_token(&mut source)?.is_some_and(|part| !part.matches(byte)) {
+            if self.next_token(&mut source)?.is_some_and(|token| !token.matches(byte)) {
                 return Ok((false, segment.pattern.len() - source.len()));
             }
         }
@@ -200,21 +200,21 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Finds the leftmost match of a non-empty segment. `text` must be at least as long as the segment.
-    fn find(&mut self, segment: Segment<'_>, text: &[u8]) -> Result<Option<usize>, Aborted> {
-        let mut spent = 0;
-        for place in 0..=text.len() - segment.width {
-            let rest = &text[place..];
-            if spent > NAIVE_STEPS_BASE + NAIVE_STEPS_PER_BYTE * place {
+    fn find(&mut self, segment: Segment<'_>, text: &[u8]) -> Result<Option<usize>, MatchAborted> {
+        let mut steps = 0;
+        for offset in 0..=text.len() - segment.width {
+            let rest = &text[offset..];
+            if steps > NAIVE_STEPS_BASE + NAIVE_STEPS_PER_BYTE * offset {
                 let found = if segment.is_literal {
                     self.find_literal(segment, rest)?
                 } else {
                     self.find_bit_parallel(segment, rest)?
                 };
-                return Ok(found.map(|it| place + it));
+                return Ok(found.map(|it| offset + it));
             }
             match self.match_prefix(segment, rest)? {
-                (true, _) => return Ok(Some(place)),
-                (false, read) => spent += read,
+                (true, _) => return Ok(Some(offset)),
+                (false, read) => steps += read,
             }
         }
         Ok(None)
@@ -225,7 +225,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         &mut self,
         segment: Segment<'_>,
         text: &[u8],
-    ) -> Result<Option<usize>, Aborted> {
+    ) -> Result<Option<usize>, MatchAborted> {
         let (mut source, mut wanted) = (segment.pattern, Vec::with_capacity(segment.width));
         // For each prefix of `wanted`, the length of its longest proper prefix that is also a suffix.
         let mut borders = Vec::with_capacity(segment.width);
@@ -254,7 +254,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         borders: &[usize],
         mut length: usize,
         byte: u8,
-    ) -> Result<usize, Aborted> {
+    ) -> Result<usize, MatchAborted> {
         loop {
             self.charge_steps(1)?;
             if wanted[length] == byte {
@@ -271,7 +271,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         &mut self,
         segment: Segment<'_>,
         text: &[u8],
-    ) -> Result<Option<usize>, Aborted> {
+    ) -> Result<Option<usize>, MatchAborted> {
         let (places, mut first) = (text.len() - segment.width + 1, 0);
         while first < places {
             let mut window = vec![true; (first + CLASS_TABLE_COST).min(places - first)];
@@ -279,8 +279,8 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
             while !source.is_empty() && window.contains(&true) {
                 offset += self.filter_positions(&mut source, &text[offset..], &mut window)?;
             }
-            if let Some(place) = window.iter().position(|&fits| fits) {
-                return Ok(Some(first + place));
+            if let Some(position) = window.iter().position(|&fits| fits) {
+                return Ok(Some(first + position));
             }
             first += window.len();
         }
@@ -296,19 +296,19 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         source: &mut &[u8],
         text: &[u8],
         window: &mut [bool],
-    ) -> Result<usize, Aborted> {
-        // Bit `n` of `fitting[byte]` is set if token `n` matches that byte; in `any`, if it matches every byte.
-        let (mut fitting, mut any, mut width) = ([0_u64; 256], 0, 0);
+    ) -> Result<usize, MatchAborted> {
+        // Bit `n` of `masks[byte]` is set if token `n` matches that byte; in `any`, if it matches every byte.
+        let (mut masks, mut any, mut width) = ([0_u64; 256], 0, 0);
         while width < 64
-            && let Some(part) = self.next_token(source)?
+            && let Some(token) = self.next_token(source)?
         {
-            match part {
+            match token {
                 Token::Any => any |= 1 << width,
-                Token::Byte(byte) => fitting[usize::from(byte)] |= 1 << width,
+                Token::Byte(byte) => masks[usize::from(byte)] |= 1 << width,
                 Token::Set(set) => {
                     self.charge_steps(CLASS_TABLE_COST)?;
-                    for (byte, parts) in (0..=u8::MAX).zip(&mut fitting) {
-                        *parts |= u64::from(set.contains(byte)) << width;
+                    for (byte, mask) in (0..=u8::MAX).zip(&mut masks) {
+                        *mask |= u64::from(set.contains(byte)) << width;
                     }
                 }
             }
@@ -319,21 +319,21 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         for (at, &byte) in text[..window.len() + width - 1].iter().enumerate() {
             self.charge_steps(1)?;
             let begins = window.get(at) == Some(&true);
-            state = (state << 1 | u64::from(begins)) & (fitting[usize::from(byte)] | any);
-            if let Some(place) = (at + 1).checked_sub(width) {
-                window[place] = state >> (width - 1) & 1 == 1;
+            state = (state << 1 | u64::from(begins)) & (masks[usize::from(byte)] | any);
+            if let Some(offset) = (at + 1).checked_sub(width) {
+                window[offset] = state >> (width - 1) & 1 == 1;
             }
         }
         Ok(width)
     }
 
     #[inline]
-    fn charge_steps(&mut self, steps: usize) -> Result<(), Aborted> {
+    fn charge_steps(&mut self, steps: usize) -> Result<(), MatchAborted> {
         self.unreported_steps += steps;
         if self.unreported_steps >= STEPS_PER_CALLBACK {
             self.unreported_steps -= STEPS_PER_CALLBACK;
             if !(self.report_steps)(STEPS_PER_CALLBACK as u64) {
-                return Err(Aborted);
+                return Err(MatchAborted);
             }
         }
         Ok(())
@@ -344,7 +344,7 @@ impl Token {
     fn matches(self, byte: u8) -> bool {
         match self {
             Self::Any => true,
-            Self::Byte(own) => own == byte,
+            Self::Byte(literal) => literal == byte,
             Self::Set(set) => set.contains(byte),
         }
     }

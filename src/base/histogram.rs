@@ -8,8 +8,8 @@ use crate::Micros;
 /// A latency histogram for metrics, with power-of-two bounds from 32 µs to 16.8 s and an overflow bucket.
 pub type Histogram = LogHistogram<5, 0, 21>;
 
-/// For `INFO` and `LATENCY HISTOGRAM`: eight buckets for each doubling from 1 µs to 134 s, so that a bound is at
-/// most an eighth too high.
+/// The histogram for `INFO` and `LATENCY HISTOGRAM`. It has eight buckets per doubling from 1 µs to 134 s, so a
+/// bucket's bound is at most an eighth too high.
 pub type FineHistogram = LogHistogram<0, 3, 200>;
 
 /// A distribution of durations in units of 2^`UNIT_BITS` µs, with 2^`STEP_BITS` buckets for each doubling. The last
@@ -109,8 +109,8 @@ impl<const UNIT_BITS: u32, const STEP_BITS: u32, const BUCKETS: usize>
 
     /// Returns a duration's bucket index, from its leading `STEP_BITS + 1` bits and the number of remaining bits.
     #[inline]
-    fn bucket_of(took: Micros) -> usize {
-        let units = took.0 >> UNIT_BITS;
+    fn bucket_of(elapsed: Micros) -> usize {
+        let units = elapsed.0 >> UNIT_BITS;
         let dropped = (units | 1 << STEP_BITS).ilog2() - STEP_BITS;
         let bucket = (u64::from(dropped) << STEP_BITS) + (units >> dropped);
         usize::try_from(bucket).map_or(BUCKETS - 1, |bucket| bucket.min(BUCKETS - 1))

@@ -101,7 +101,7 @@ impl GroupId {
     /// The exclusive upper bound of base group IDs, whose lane number is 0.
     pub const END: Self = Self(1 << Self::GROUP_BITS);
 
-    /// The maximum number of lanes per group that IDs can represent.
+    /// The maximum number of lanes (parallel Raft logs) per group that IDs can represent.
     pub const LANES_MAX: u16 = 1 << (u32::BITS - Self::GROUP_BITS);
 
     /// Returns the ID of the group that this lane belongs to. A base group returns itself.
@@ -110,7 +110,7 @@ impl GroupId {
         Self(self.0 & (Self::END.0 - 1))
     }
 
-    /// Returns the lane number within the group; 0 for the base group.
+    /// Returns the number of this lane (one of a group's parallel Raft logs); 0 for the base group.
     pub const fn lane(self) -> u32 {
         self.0 >> Self::GROUP_BITS
     }

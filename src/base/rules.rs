@@ -219,7 +219,7 @@ rules! {
             draws_identity,
             /// Whether a scheduled backup may be deleted only after a newer one has been verified.
             guards_backups,
-            /// Whether the shard map stores the chosen leader of lanes other than a group's first.
+            /// Whether the shard map stores the chosen leader of a group's additional lanes (parallel Raft logs).
             keeps_lane_leaders,
             /// Whether `maxmemory` limits only data, and a command's temporary memory counts only against `--memory`.
             separates_working_memory,
@@ -265,7 +265,7 @@ rules! {
             surveys_leaders_for_eviction,
             /// Whether a memory reservation can specify that no keys may be evicted to satisfy it.
             can_forbid_eviction,
-            /// Whether a cluster may be founded with several lanes.
+            /// Whether a cluster may be bootstrapped with several lanes (parallel Raft logs) per group.
             founds_with_lanes,
             /// Whether a small cluster consolidates its keys in one group.
             gathers_in_one_group,
@@ -310,9 +310,9 @@ mod tests {
     fn feature_flag_stays_enabled_in_all_later_versions() {
         let versions = [1, 2, 3, 4, 5, 6].map(ClusterVersion);
         let first_with = |rule: fn(Rules) -> bool| {
-            let holds = versions.map(|version| rule(version.rules()));
-            assert!(holds.is_sorted(), "no later version gives a rule up");
-            versions[holds.partition_point(|&it| !it)].0
+            let enabled = versions.map(|version| rule(version.rules()));
+            assert!(enabled.is_sorted(), "no later version gives a rule up");
+            versions[enabled.partition_point(|&it| !it)].0
         };
         let rules: [fn(Rules) -> bool; 6] = [
             Rules::has_dates,

@@ -12,7 +12,7 @@ pub const SLOT_ELSEWHERE: &str = "TRYAGAIN Multiple keys request during rehashin
 pub struct Scope {
     /// The database number, below [`DATABASES`].
     pub database: u8,
-    /// Keys may be in any slots that the group serves.
+    /// Whether the command's keys may be in any of the slots that the group serves.
     pub is_across: bool,
 }
 

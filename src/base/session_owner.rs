@@ -25,7 +25,7 @@ impl SessionOwner {
         [self.node.0, self.core, self.started.0]
     }
 
-    /// The reverse of [`Self::to_words`]. Node 0 stands for no owner.
+    /// Decodes the output of [`Self::to_words`]. Returns `None` for node 0, which means no owner.
     pub fn from_words([node, core, started]: [u64; 3]) -> Option<Self> {
         (node != 0).then_some(Self { node: NodeId(node), core, started: WallTime(started) })
     }

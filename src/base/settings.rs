@@ -28,7 +28,7 @@ impl ClusterSettings {
         }
     }
 
-    /// Reads what [`Self::encode`] has written.
+    /// Decodes the output of [`Self::encode`]. Returns `None` if it is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let items = arguments_of(bytes)?;
         let (pairs, []) = items.as_chunks() else { return None };

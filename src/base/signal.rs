@@ -143,10 +143,10 @@ mod tests {
 
     #[test]
     fn signals_are_parsed_from_their_error_texts() {
-        let elsewhere = "TRYAGAIN Multiple keys request during rehashing of slot";
-        let with_ids = format!("{elsewhere} 1-0 2-5");
+        let try_again = "TRYAGAIN Multiple keys request during rehashing of slot";
+        let with_ids = format!("{try_again} 1-0 2-5");
         let cases = [
-            (slot_elsewhere(&[0; 0]), elsewhere, Signal::SlotElsewhere { stream_ids: b"" }),
+            (slot_elsewhere(&[0; 0]), try_again, Signal::SlotElsewhere { stream_ids: b"" }),
             (
                 slot_elsewhere(&["1-0", "2-5"]),
                 &with_ids[..],
@@ -160,9 +160,9 @@ mod tests {
             (batch_aborted(3, 2), "ABORTED 3 2", Signal::BatchAborted { position: 3, status: 2 }),
             (no_consumer_group("No such key"), "NOGROUP No such key", Signal::NoConsumerGroup),
         ];
-        for (made, stored, signal) in cases {
-            assert_eq!(made, stored);
-            assert_eq!(Signal::in_reply(format!("-{made}\r\n").as_bytes()), Some(signal));
+        for (built, stored, signal) in cases {
+            assert_eq!(built, stored);
+            assert_eq!(Signal::in_reply(format!("-{built}\r\n").as_bytes()), Some(signal));
         }
         let fixed = [
             ("ERR Protocol error: malformed call", Signal::MalformedCall),

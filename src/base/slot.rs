@@ -205,11 +205,11 @@ mod tests {
 
     #[test]
     fn non_empty_hash_tag_alone_determines_the_slot() {
-        let of = |key: &str| Slot::of_key(key.as_bytes());
-        assert_eq!(of("{user1000}.following"), of("{user1000}.followers"));
-        assert_eq!(of("foo{{bar}}zap"), of("{bar"));
-        assert_eq!(of("foo{bar}{zap}"), of("bar"));
-        assert_ne!(of("foo{}{bar}"), of("bar"));
-        assert_eq!(of("open{only"), Slot(crc16(b"open{only") % SLOT_COUNT));
+        let slot_of = |key: &str| Slot::of_key(key.as_bytes());
+        assert_eq!(slot_of("{user1000}.following"), slot_of("{user1000}.followers"));
+        assert_eq!(slot_of("foo{{bar}}zap"), slot_of("{bar"));
+        assert_eq!(slot_of("foo{bar}{zap}"), slot_of("bar"));
+        assert_ne!(slot_of("foo{}{bar}"), slot_of("bar"));
+        assert_eq!(slot_of("open{only"), Slot(crc16(b"open{only") % SLOT_COUNT));
     }
 }

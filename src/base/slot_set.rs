@@ -31,7 +31,7 @@ impl SlotSet {
 
     /// Adds the slots of another set.
     pub fn insert_all(&mut self, other: &Self) {
-        self.words.iter_mut().zip(other.words.iter()).for_each(|(own, other)| *own |= other);
+        self.words.iter_mut().zip(other.words.iter()).for_each(|(word, other)| *word |= other);
     }
 
     /// Removes a slot.
@@ -62,7 +62,7 @@ impl SlotSet {
 
     /// The slots of the set that are not in `other`, ascending.
     pub fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Slot> + 'a {
-        slots_in(self.words.iter().zip(other.words.iter()).map(|(own, other)| own & !other))
+        slots_in(self.words.iter().zip(other.words.iter()).map(|(word, other)| word & !other))
     }
 }
 

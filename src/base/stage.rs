@@ -38,10 +38,10 @@ pub type Owner = [u8; 8];
 /// The default (all-zero) owner ID of chunked transfers, in its one-byte encoding.
 pub const ANY_OWNER: &[u8] = &[0];
 
-/// The ID of a staged command or reply: its owner, and a unique suffix chosen by the group.
+/// The ID of a chunked command or reply: its owner's ID, and a unique suffix chosen by the group.
 pub type Token = [u8; 24];
 
-/// Parses the owner from a command's `expected` field; `None` if the field is empty.
+/// Parses the owner ID of a chunked transfer from a command's `expected` field; `None` if that is empty.
 #[inline]
 pub fn owner_of(expected: &[u8]) -> Option<Owner> {
     (!expected.is_empty()).then(|| expected.try_into().unwrap_or_default())

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-/// Addresses that could not be reached lately.
+/// The set of addresses to which connecting recently failed.
 #[derive(Clone, Debug)]
 pub struct Unreachable<A> {
     failed_addresses: BTreeSet<A>,

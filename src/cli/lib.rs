@@ -3,9 +3,9 @@
 pub mod access;
 pub mod byte_size;
 pub mod failure;
-pub mod nearest;
 pub mod ports;
 pub mod seconds;
+pub mod suggestions;
 pub mod table;
 
 use clap::builder::{StringValueParser, TypedValueParser};

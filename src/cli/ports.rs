@@ -13,7 +13,7 @@ use sunstar_base::{AlignedBuf, Micros};
 use sunstar_client::blocking::Client;
 use sunstar_client::{Access, Options};
 use sunstar_tls::Stream;
-use sunstar_wire::frame::{PROTOCOL_VERSION, Scanned, scan_frame};
+use sunstar_wire::frame::{FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 /// How long to wait for a response before probing whether the port speaks another protocol.
@@ -93,7 +93,7 @@ fn is_peer_port(address: &str, access: &Access) -> io::Result<bool> {
     stream.flush()?;
     let (mut received, mut bytes) = (AlignedBuf::new(), [0; 1_024]);
     loop {
-        if let Scanned::Frame(frame) =
+        if let FrameScan::Frame(frame) =
             scan_frame(&received, HANDSHAKE_BODY_MAX).map_err(io::Error::other)?
         {
             return Ok(PeerHelloReply::parse(&frame).is_ok());

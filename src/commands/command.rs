@@ -4,7 +4,7 @@ use std::fmt;
 
 use sunstar_base::ClusterVersion;
 
-use crate::{Access, Categories, Event, Flags, Id, KeySpec, Risk, Search};
+use crate::{Access, Categories, EventRule, Flags, Id, KeySpec, Risk, Search};
 
 /// A row of the command table: a command, a subcommand, or an internal call that gateways send.
 #[non_exhaustive]
@@ -42,7 +42,7 @@ pub struct Command {
     /// The Redis command tips, which tell cluster clients how to route the command.
     pub tips: &'static [CommandTip],
     /// The keyspace events that the command emits.
-    pub event: Event,
+    pub event: EventRule,
     /// How `redis.call` handles the command.
     pub in_scripts: ScriptMode,
     /// For an internal command: the client command whose ACL permissions apply, if their names differ.
@@ -107,7 +107,7 @@ impl Command {
             shard_channels: &[],
             topics,
             tips: &[],
-            event: Event::Silent,
+            event: EventRule::Silent,
             in_scripts: ScriptMode::NotAllowed,
             stands_for: None,
             version: ClusterVersion::FIRST,
@@ -153,9 +153,9 @@ impl Command {
         self.has(Flags::READONLY)
     }
 
-    /// The only position that can hold a key, as with most commands. That saves searching [`Self::keys`].
+    /// Returns the key's position if only one argument can be a key, which avoids searching [`Self::keys`].
     ///
-    /// A container such as `MEMORY` may have fewer arguments than that.
+    /// A call of a container such as `MEMORY` may be too short to have that position.
     #[inline]
     pub const fn single_key_position(&self) -> Option<usize> {
         match *self.keys {
@@ -227,7 +227,7 @@ impl Command {
 
     /// Returns the name without the container's prefix: `id` for `client|id`.
     pub fn short_name(&self) -> &'static str {
-        self.name.split_once('|').map_or(self.name, |(_, own)| own)
+        self.name.split_once('|').map_or(self.name, |(_, short)| short)
     }
 
     /// Returns how the command accesses the keys of the specification `keys`, given its arguments.
@@ -253,7 +253,7 @@ impl Command {
             (Categories::FAST, self.has(Flags::FAST)),
             (Categories::SLOW, !self.has(Flags::FAST)),
         ];
-        implied.into_iter().filter_map(|(category, holds)| holds.then_some(category)).collect()
+        implied.into_iter().filter_map(|(category, applies)| applies.then_some(category)).collect()
     }
 }
 

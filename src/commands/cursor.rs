@@ -1,4 +1,4 @@
-//! The cursor of a scan, which gateways read for `SCAN` and groups for the scans of collections.
+//! Parses scan cursors: on gateways for `SCAN`, and in groups for the scans of collections.
 
 use sunstar_base::decimal;
 

@@ -7,20 +7,20 @@ pub type EventLabel = (u8, &'static str);
 
 /// The rule that determines which keyspace notifications a command emits for the keys that it changed.
 #[derive(Clone, Copy, Debug)]
-pub enum Event {
+pub enum EventRule {
     /// No event: the command only reads, or only runs other commands.
     Silent,
     /// Emits the event for each changed key, followed by `del` if the key was removed.
     Edit(EventLabel),
-    /// Like `Edit`, but also emitted if the first key exists and is unchanged.
+    /// Emits the same events as `Edit`, even if the first key exists and is left unchanged.
     EditOrNoop(EventLabel),
     /// Emits the event, or `del` instead if the key was removed.
     Store(EventLabel),
-    /// Like `Store`, but emitted once for each occurrence of a key in the arguments.
+    /// Emits the event (`del` if the key was removed) once for each occurrence of a key in the arguments.
     StoreEach(EventLabel),
-    /// Like `Store`, then `expire` or `persist` if the key's expiry has changed.
+    /// Emits the event (`del` if the key was removed), then `expire` or `persist` if the key's expiry changed.
     StoreTtl(EventLabel),
-    /// Like `Store`, and the key counts as new even if it existed.
+    /// Emits the event (`del` if the key was removed), and treats the key as new even if it existed.
     Replace(EventLabel),
     /// Emits both events in order, or `del` instead if the key was removed.
     Pair(EventLabel, EventLabel),
@@ -32,11 +32,11 @@ pub enum Event {
     Rename(EventLabel, EventLabel),
     /// Emits the events that the handler selects, which depend on the time; then `del` if the key was removed.
     ByHandler,
-    /// A function that selects another variant from the arguments, whose count satisfies the arity.
-    ByOptions(fn(&[&[u8]]) -> Event),
+    /// A function that selects the event rule from the command's arguments. Their count satisfies the arity.
+    ByOptions(fn(&[&[u8]]) -> EventRule),
 }
 
-impl Event {
+impl EventRule {
     /// Returns the variant that applies to `args`; never [`ByOptions`](Self::ByOptions).
     #[must_use]
     pub fn resolve(self, args: &[&[u8]]) -> Self {

@@ -39,7 +39,7 @@ bitflags::bitflags! {
 
         /// Any argument may be stored as a collection element, so each is subject to the value size limit.
         const ELEMENTS = 1 << 16;
-        /// Despite `DENYOOM`, the command only moves data, so it may use the reserve when memory is full.
+        /// Despite `DENYOOM`, the command only moves data, so it may use reserved memory at the memory limit.
         const NO_NEW_DATA = 1 << 17;
         /// Removes whole keys and does nothing else.
         const REMOVES_KEYS = 1 << 18;

@@ -83,7 +83,7 @@ impl Selector<'_> {
 impl AclPatterns for Selector<'_> {
     /// Checks whether a pattern grants `need`. Ignores the budget, because the script's own work meter is charged instead.
     fn meet(&self, need: Need<'_>, _: &mut Budget) -> Option<bool> {
-        let meets = |rule: &&[u8]| match (need, *rule) {
+        let grants = |rule: &&[u8]| match (need, *rule) {
             (Need::Channel(name), [b'&', pattern @ ..])
             | (Need::Key(name, _), [b'~', pattern @ ..]) => self.matches(pattern, name),
             (Need::Key(key, wanted), [b'%', only, b'~', pattern @ ..]) => {
@@ -93,6 +93,6 @@ impl AclPatterns for Selector<'_> {
             (Need::AllKeys(_), b"~*" | b"%R~*") => true,
             _ => false,
         };
-        Some(self.rules[1..].iter().any(meets))
+        Some(self.rules[1..].iter().any(grants))
     }
 }

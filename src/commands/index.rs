@@ -34,7 +34,7 @@ impl Command {
     pub fn by_full_name(name: &[u8]) -> Option<&'static Self> {
         let mut parts = name.splitn(2, |&byte| byte == b'|');
         let command = Self::named(parts.next()?)?;
-        parts.next().map_or(Some(command), |own| command.subcommand(own))
+        parts.next().map_or(Some(command), |sub_name| command.subcommand(sub_name))
     }
 
     /// Looks up the client command or subcommand that `args` invoke.
@@ -49,11 +49,11 @@ impl Command {
     /// Looks up a command that groups execute by its name, which must be in upper case.
     #[inline]
     pub fn by_name(name: &[u8]) -> Option<&'static Self> {
-        let is_it = |own: &[u8]| {
-            own.len() == name.len()
-                && own.iter().zip(name).all(|(a, b)| a.to_ascii_uppercase() == *b)
+        let matches_name = |row_name: &[u8]| {
+            row_name.len() == name.len()
+                && row_name.iter().zip(name).all(|(a, b)| a.to_ascii_uppercase() == *b)
         };
-        probe_bucket(&GROUP_COMMANDS, name).find(|command| is_it(command.name.as_bytes()))
+        probe_bucket(&GROUP_COMMANDS, name).find(|command| matches_name(command.name.as_bytes()))
     }
 
     /// Looks up the command or subcommand that a group executes for `args`.
@@ -65,8 +65,9 @@ impl Command {
     /// Returns whether the command is called `name`, ignoring case.
     #[inline]
     pub fn is_named(&self, name: &[u8]) -> bool {
-        let own = self.name.as_bytes();
-        own.len() == name.len() && own.iter().zip(name).all(|(a, b)| *a == b.to_ascii_lowercase())
+        let own_name = self.name.as_bytes();
+        own_name.len() == name.len()
+            && own_name.iter().zip(name).all(|(a, b)| *a == b.to_ascii_lowercase())
     }
 
     /// Iterates over all client commands, sorted by name and without subcommands.

@@ -69,8 +69,9 @@ bitflags::bitflags! {
 impl Access {
     /// Returns the names that `COMMAND` lists.
     pub fn names(self) -> impl Iterator<Item = String> {
-        let spell = |name: &str| if name.len() == 2 { name.into() } else { name.to_lowercase() };
-        self.iter_names().map(move |(name, _)| spell(name))
+        let format_name =
+            |name: &str| if name.len() == 2 { name.into() } else { name.to_lowercase() };
+        self.iter_names().map(move |(name, _)| format_name(name))
     }
 }
 

@@ -33,7 +33,7 @@ mod tests;
 
 pub use category::{Categories, Risk};
 pub use command::{ChannelArgs, Command, CommandTip, ScriptMode};
-pub use event::{Event, EventLabel};
+pub use event::{EventLabel, EventRule};
 pub use families::{
     BitmapCommand, CallCommand, ClusterCommand, ConnectionCommand, GenericCommand, GeoCommand,
     HashCommand, HyperLogLogCommand, Id, KeyspaceCommand, ListCommand, PubSubCommand,

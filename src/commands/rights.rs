@@ -56,12 +56,14 @@ pub fn check<'a, 's, P: AclPatterns + 's>(
 ) -> Result<(), Denial<'a>> {
     let (mut nearest, mut budget) = (Denial::Command, Budget::default());
     for selector in selectors {
-        let mut judge = |(position, need)| match selector.meet(need, &mut budget) {
+        let mut check_need = |(position, need)| match selector.meet(need, &mut budget) {
             Some(true) => None,
             Some(false) => Some(Denial::Unmet(position, need)),
             None => Some(Denial::Undecided(need)),
         };
-        let Some(denial) = needs.clone().enumerate().find_map(&mut judge) else { return Ok(()) };
+        let Some(denial) = needs.clone().enumerate().find_map(&mut check_need) else {
+            return Ok(());
+        };
         nearest = nearest.max(denial);
     }
     Err(nearest)

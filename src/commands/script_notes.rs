@@ -3,7 +3,7 @@
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 
-/// The script call flag that lets the script use the reserve when memory is full.
+/// The flag of a script call that lets the script use reserved memory at the memory limit.
 pub const ALLOW_OOM: &[u8] = b"allow-oom";
 /// The script call flag that requests the script's commands for `MONITOR`.
 pub const MONITOR_FLAG: &[u8] = b"monitored";
@@ -92,8 +92,8 @@ impl<'a> ScriptNote<'a> {
 pub fn encode_truncated(name: &[u8], args: &[&[u8]], bytes_max: usize) -> Vec<u8> {
     let mut call = Vec::new();
     for argument in [name].into_iter().chain(args.iter().copied()) {
-        let Some(room) = bytes_max.checked_sub(call.len()) else { break };
-        push_argument(&mut call, &argument[..argument.len().min(room)]);
+        let Some(remaining) = bytes_max.checked_sub(call.len()) else { break };
+        push_argument(&mut call, &argument[..argument.len().min(remaining)]);
     }
     call
 }

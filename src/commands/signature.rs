@@ -37,7 +37,7 @@ pub struct Keys {
     pub step: i32,
 }
 
-/// The methods of locating keys that the negative values of `Keys::step` stand for: -1, -2 and so on.
+/// The key search methods that are encoded as negative values of `Keys::step`: -1, -2 and so on.
 const SEARCHES: [Search; 6] = [
     Search::Counted,
     Search::Keyword("STORE"),

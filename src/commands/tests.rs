@@ -3,7 +3,7 @@
 use crate::families::FAMILIES;
 use crate::rights::{KeyAccess, Need};
 use crate::signature::{self, Signature};
-use crate::{Categories, Command, Event, Flags, Id};
+use crate::{Categories, Command, EventRule, Flags, Id};
 
 fn all_commands() -> impl Iterator<Item = &'static Command> {
     FAMILIES.iter().copied().flatten()
@@ -46,7 +46,7 @@ fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
 fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
     for row in all_commands().filter(|row| row.id.is_keyed() && !row.keys.is_empty()) {
         assert_ne!(row.is_read(), row.has(Flags::WRITE), "{row:?}");
-        let is_silent = matches!(row.event.resolve(&[&b"LEFT"[..]; 6]), Event::Silent);
+        let is_silent = matches!(row.event.resolve(&[&b"LEFT"[..]; 6]), EventRule::Silent);
         // These commands' handlers record their keyspace events themselves.
         let is_own = matches!(row.id, Id::XACK | Id::XACKDEL | Id::XAUTOCLAIM | Id::XCLAIM)
             || matches!(row.id, Id::XDELEX | Id::XNACK | Id::XREADGROUP);

@@ -3,7 +3,7 @@
 //! ```text
 //! row ─┬─ synopsis ──▶ options, and a value for each name (`values`)
 //!      ├─ keys ──────▶ which of these the caller's keys replace
-//!      └─ group ─────▶ what those keys should hold (`Content`)
+//!      └─ group ─────▶ what those keys should hold (`Fixture`)
 //! ```
 //!
 //! So a new row is drawn without a change here. A synopsis does not say which options exclude each other, so some draws
@@ -11,7 +11,7 @@
 //!
 //! A *repeating* draw names the same field, member, ID or pattern again and again, on keys whose values are large.
 
-mod content;
+mod fixture;
 mod values;
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use sunstar_commands::{Command, ScriptMode};
 
-pub use self::content::Content;
+pub use self::fixture::Fixture;
 
 /// The maximum number of distinct keys in a generated command: a destination and three sources.
 pub const KEYS_MAX: usize = 4;
@@ -27,7 +27,7 @@ pub const KEYS_MAX: usize = 4;
 /// A randomly generated command with its arguments.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Sample {
+pub struct GeneratedCommand {
     /// The command's row in the command table.
     pub command: &'static Command,
     /// The command's uppercase name and subcommand, followed by its arguments.
@@ -35,7 +35,7 @@ pub struct Sample {
     /// The number of the caller's keys that the command uses, counted from the first.
     pub key_count: usize,
     /// The data that the command's keys should hold.
-    pub content: Content,
+    pub fixture: Fixture,
 }
 
 /// Iterates over the client commands that groups execute, including those that they execute only in scripts.
@@ -47,7 +47,7 @@ pub fn group_commands() -> impl Iterator<Item = &'static Command> + Clone {
     })
 }
 
-impl Sample {
+impl GeneratedCommand {
     /// Generates random arguments for `command`. Occasionally a key is used twice.
     pub fn random(command: &'static Command, keys: &[String; KEYS_MAX], random: &mut Rng) -> Self {
         let repeats = Repetition { count: random.usize(1..KEYS_MAX), are_identical: false };
@@ -60,11 +60,11 @@ impl Sample {
                 key_count += usize::from(is_new);
             }
         }
-        Self { command, words, key_count, content: Content::for_command(command, random) }
+        Self { command, words, key_count, fixture: Fixture::for_command(command, random) }
     }
 
     /// Generates arguments in which every repeatable part occurs `count` times, key lists alternate between two keys,
-    /// and random sampling requests `count` elements. The keys' content has elements of [`Content::LARGE_BYTES`].
+    /// and random sampling requests `count` elements. The keys' content has elements of [`Fixture::LARGE_BYTES`].
     pub fn generate_repeating(
         command: &'static Command,
         keys: &[String; KEYS_MAX],
@@ -81,11 +81,11 @@ impl Sample {
                 key_count = key_count.max(first + number % 2 + 1);
             }
         }
-        Self { command, words, key_count, content: Content::large_for_command(command, random) }
+        Self { command, words, key_count, fixture: Fixture::large_for_command(command, random) }
     }
 
     /// Returns whether the command picks elements or keys at random.
-    pub fn picks_at_random(&self) -> bool {
+    pub fn has_random_result(&self) -> bool {
         self.command.name.contains("rand") || self.command.name == "spop"
     }
 }
@@ -112,15 +112,15 @@ fn random_args(
     let (mut names, mut drawn) = (Vec::new(), BTreeMap::new());
     expand_synopsis(&synopsis, repeats, random, &mut names);
     let mut words: Vec<_> = command.name.split('|').map(str::to_ascii_uppercase).collect();
-    let mut draw = |name| values::pick_value(command, name, &names, random);
+    let mut pick = |name| values::pick_value(command, name, &names, random);
     words.extend(names.iter().map(|&name| match name {
         "num-vertices" => (2 + repeats.count).to_string(),
         _ if is_token(name) => name.to_owned(),
         "numkeys" | "numfields" | "numids" => repeats.count.to_string(),
-        _ if !repeats.are_identical => draw(name).replace(values::FIRST_KEY, first_key),
+        _ if !repeats.are_identical => pick(name).replace(values::FIRST_KEY, first_key),
         "count" if command.name.contains("rand") => format!("-{}", repeats.count),
         "field" | "member" => values::LARGE_NAME.to_owned(),
-        _ => drawn.entry(name).or_insert_with(|| draw(name)).replace(values::FIRST_KEY, first_key),
+        _ => drawn.entry(name).or_insert_with(|| pick(name)).replace(values::FIRST_KEY, first_key),
     }));
     words
 }

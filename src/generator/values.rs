@@ -1,4 +1,4 @@
-//! Values for the placeholders in command synopses, chosen to match the data of a `Content`.
+//! Values for the placeholders in command synopses, chosen to match the data of a `Fixture`.
 
 use fastrand::Rng;
 use sunstar_commands::{Command, Id};
@@ -24,8 +24,8 @@ pub(super) fn pick_value(
     all: &[&str],
     random: &mut Rng,
 ) -> &'static str {
-    let is_by = |word, token| command.name.contains(word) || all.contains(&token);
-    let (is_by_name, is_by_score) = (is_by("lex", "BYLEX"), is_by("score", "BYSCORE"));
+    let mentions = |word, token| command.name.contains(word) || all.contains(&token);
+    let (is_by_name, is_by_score) = (mentions("lex", "BYLEX"), mentions("score", "BYSCORE"));
     let choices: &[&str] = match (command.id, name) {
         (Id::SORT | Id::SORT_RO, "pattern") => &["#", "nosort", "<key>*", "<key>*->1"],
         (Id::PFDEBUG, "subcommand") => &["ENCODING", "DECODE", "TODENSE"],

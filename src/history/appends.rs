@@ -13,13 +13,13 @@
 
 use sunstar_base::collections::{ColdSort, Map, Set};
 
-use super::finding::{Finding, quote};
+use super::check_report::{CheckReport, quote};
 use super::keys::RecordsByKey;
 use super::record::{Operation, Outcome, Record, Status};
 
 /// Checks every key that is an append list.
-pub fn check_appends(keys: &RecordsByKey<'_>) -> Finding {
-    let mut finding = Finding::new("appends");
+pub fn check_appends(keys: &RecordsByKey<'_>) -> CheckReport {
+    let mut finding = CheckReport::new("appends");
     for (_, records) in keys.iter() {
         if let Some(list) = AppendList::from_records(records) {
             list.check(&mut finding);
@@ -46,7 +46,7 @@ struct Read<'a> {
 
 /// An append with the list offset at which its token ends.
 #[derive(Clone, Copy)]
-struct AppendAt<'a> {
+struct PositionedAppend<'a> {
     record: &'a Record,
     end: usize,
 }
@@ -85,7 +85,7 @@ impl<'a> AppendList<'a> {
         Some(())
     }
 
-    fn check(mut self, finding: &mut Finding) {
+    fn check(mut self, finding: &mut CheckReport) {
         let found = finding.contradictions.len();
         self.reads.cold_sort_by_key(|read| read.value.len());
         self.check_prefixes(finding);
@@ -100,7 +100,7 @@ impl<'a> AppendList<'a> {
     }
 
     /// Checks that each value read is a prefix of all longer ones.
-    fn check_prefixes(&self, finding: &mut Finding) {
+    fn check_prefixes(&self, finding: &mut CheckReport) {
         for pair in self.reads.windows(2) {
             if !pair[1].value.starts_with(pair[0].value) {
                 let text = "two reads of an append list, none the beginning of the other:";
@@ -111,7 +111,7 @@ impl<'a> AppendList<'a> {
     }
 
     /// Splits the longest value read into tokens, and returns their appends in that order.
-    fn parse(&self, longest: &[u8], finding: &mut Finding) -> Vec<AppendAt<'a>> {
+    fn parse(&self, longest: &[u8], finding: &mut CheckReport) -> Vec<PositionedAppend<'a>> {
         let mut placed = Vec::new();
         let mut ends: Map<&[u8], usize> = Map::default();
         let mut end = 0;
@@ -136,20 +136,25 @@ impl<'a> AppendList<'a> {
                 }
                 Outcome::Applied(_) | Outcome::Unknown { .. } => {}
             }
-            placed.push(AppendAt { record, end });
+            placed.push(PositionedAppend { record, end });
         }
         placed
     }
 
     /// Adds the acknowledged appends that end beyond the longest value read, and reports missing earlier ones as lost.
-    fn add_unread(&self, longest: usize, placed: &mut Vec<AppendAt<'a>>, finding: &mut Finding) {
+    fn add_unread(
+        &self,
+        longest: usize,
+        placed: &mut Vec<PositionedAppend<'a>>,
+        finding: &mut CheckReport,
+    ) {
         let shown: Set<&Operation> = placed.iter().map(|placed| &placed.record.operation).collect();
         let mut unseen = Vec::new();
         for &record in &self.records {
             let Some(answer) = record.answer() else { continue };
             let end = usize::try_from(answer.number).unwrap_or(0);
             if end > longest {
-                unseen.push(AppendAt { record, end });
+                unseen.push(PositionedAppend { record, end });
             } else if !shown.contains(&record.operation) {
                 let read = self.reads.last().map(|read| read.record);
                 finding
@@ -167,11 +172,11 @@ impl<'a> AppendList<'a> {
     }
 
     /// Checks that each read saw all appends acknowledged before it started, and none that started after it ended.
-    fn check_reads(&mut self, mut placed: Vec<AppendAt<'a>>, finding: &mut Finding) {
+    fn check_reads(&mut self, mut placed: Vec<PositionedAppend<'a>>, finding: &mut CheckReport) {
         placed.cold_sort_by_key(|placed| placed.record.completed);
         self.reads.cold_sort_by_key(|read| read.record.invoked);
         let mut over = placed.iter().filter(|placed| placed.record.answer().is_some()).peekable();
-        let mut furthest: Option<&AppendAt<'_>> = None;
+        let mut furthest: Option<&PositionedAppend<'_>> = None;
         for read in &self.reads {
             while let Some(next) = over.next_if(|next| next.record.precedes(read.record)) {
                 furthest = furthest.filter(|furthest| furthest.end > next.end).or(Some(next));
@@ -200,7 +205,7 @@ impl<'a> AppendList<'a> {
 }
 
 /// Checks that an append which completed before another started precedes it in the list.
-fn check_real_time_order(placed: &[AppendAt<'_>], finding: &mut Finding) {
+fn check_real_time_order(placed: &[PositionedAppend<'_>], finding: &mut CheckReport) {
     let mut latest: Option<&Record> = None;
     for placed in placed {
         if let Some(latest) = latest

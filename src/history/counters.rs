@@ -7,13 +7,13 @@
 use sunstar_base::Time;
 use sunstar_base::collections::ColdSort;
 
-use super::finding::Finding;
+use super::check_report::CheckReport;
 use super::keys::RecordsByKey;
 use super::record::{Operation, Record, Status};
 
 /// Checks every key that is a counter.
-pub fn check_counters(keys: &RecordsByKey<'_>) -> Finding {
-    let mut finding = Finding::new("counters");
+pub fn check_counters(keys: &RecordsByKey<'_>) -> CheckReport {
+    let mut finding = CheckReport::new("counters");
     for (_, records) in keys.iter() {
         if let Some(counter) = Counter::from_records(records) {
             counter.check(&mut finding);
@@ -29,7 +29,7 @@ struct Counter<'a> {
     maybe_applied: PrefixSums,
     observed_sums: Vec<ObservedSum<'a>>,
     /// Whether all increments are positive.
-    is_growing: bool,
+    only_increases: bool,
 }
 
 /// A counter value returned to a client.
@@ -45,7 +45,7 @@ impl<'a> Counter<'a> {
     fn from_records(records: &[&'a Record]) -> Option<Self> {
         let (mut acked_increments, mut maybe_applied, mut observed_sums) =
             (Vec::new(), Vec::new(), Vec::new());
-        let mut is_growing = true;
+        let mut only_increases = true;
         for &record in records {
             match (&record.operation, record.answer()) {
                 (Operation::Get, None) => {}
@@ -55,7 +55,7 @@ impl<'a> Counter<'a> {
                     observed_sums.push(ObservedSum { record, sum: sum.into(), own_delta: 0 });
                 }
                 (Operation::Increment { delta }, answer) => {
-                    is_growing &= *delta > 0;
+                    only_increases &= *delta > 0;
                     match answer {
                         Some(answer) if answer.status == Status::Done => {
                             let (sum, own_delta) = (answer.number.into(), (*delta).into());
@@ -75,25 +75,25 @@ impl<'a> Counter<'a> {
         }
         let (acked_increments, maybe_applied) =
             (PrefixSums::new(acked_increments), PrefixSums::new(maybe_applied));
-        Some(Self { acked_increments, maybe_applied, observed_sums, is_growing })
+        Some(Self { acked_increments, maybe_applied, observed_sums, only_increases })
     }
 
-    fn check(mut self, finding: &mut Finding) {
+    fn check(mut self, finding: &mut CheckReport) {
         finding.checked += self.observed_sums.len() as u64;
-        for told in &self.observed_sums {
-            let certain = self.acked_increments.sum_before(told.record.invoked);
-            let possible = self.maybe_applied.sum_through(told.record.completed);
-            let fixed = certain.positive + certain.negative + told.own_delta;
-            let least = fixed + possible.negative - certain.negative - told.own_delta.min(0);
-            let most = fixed + possible.positive - certain.positive - told.own_delta.max(0);
-            if told.sum < least || told.sum > most {
+        for observed in &self.observed_sums {
+            let certain = self.acked_increments.sum_before(observed.record.invoked);
+            let possible = self.maybe_applied.sum_through(observed.record.completed);
+            let fixed = certain.positive + certain.negative + observed.own_delta;
+            let least = fixed + possible.negative - certain.negative - observed.own_delta.min(0);
+            let most = fixed + possible.positive - certain.positive - observed.own_delta.max(0);
+            if observed.sum < least || observed.sum > most {
                 let text = format!("the sum told can only be {least} to {most}:");
-                finding.add_contradiction(text, [told.record]);
+                finding.add_contradiction(text, [observed.record]);
             }
         }
-        if self.is_growing {
-            self.observed_sums.retain(|told| told.own_delta > 0);
-            self.observed_sums.cold_sort_by_key(|told| told.sum);
+        if self.only_increases {
+            self.observed_sums.retain(|observed| observed.own_delta > 0);
+            self.observed_sums.cold_sort_by_key(|observed| observed.sum);
             for pair in self.observed_sums.windows(2) {
                 if pair[0].sum == pair[1].sum {
                     let text = "two increments were told one sum:";

@@ -333,8 +333,8 @@ impl JsonRecord<'_> {
     }
 }
 
-fn missing_field(field: &str, of: &str) -> String {
-    format!("`{field}` is missing, which a {of} has")
+fn missing_field(field: &str, context: &str) -> String {
+    format!("`{field}` is missing, which a {context} has")
 }
 
 /// Decodes the percent-encoded `text` of `field`.
@@ -392,7 +392,7 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Params, generate};
+    use crate::{HistoryParams, generate};
 
     fn encode_records(records: &[Record]) -> Vec<u8> {
         let mut writer = Writer::new(Vec::new(), "virtual").expect("memory");
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn records_round_trip() {
-        let shape = Params {
+        let params = HistoryParams {
             operations: 2_000,
             key_count: 9,
             client_count: 5,
@@ -414,7 +414,7 @@ mod tests {
             rejected_per_mille: 50,
             seed: 1,
         };
-        let mut records = generate(&shape);
+        let mut records = generate(&params);
         for (record, byte) in records.iter_mut().zip((0..=255).cycle()) {
             record.key.push(byte);
         }

@@ -12,7 +12,7 @@ use super::specification::Specification;
 
 /// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
-pub struct Params {
+pub struct HistoryParams {
     /// The number of completed commands.
     pub operations: usize,
     /// The number of keys. Each is a list, a counter, or a register that gets all kinds of commands.
@@ -32,9 +32,9 @@ pub struct Params {
 }
 
 /// Generates a history, ordered by completion time. Commands still pending at the end come last.
-pub fn generate(shape: &Params) -> Vec<Record> {
-    let mut generator = Generator::new(shape);
-    while generator.records.len() < shape.operations {
+pub fn generate(params: &HistoryParams) -> Vec<Record> {
+    let mut generator = Generator::new(params);
+    while generator.records.len() < params.operations {
         generator.step();
     }
     generator.finish()
@@ -54,7 +54,7 @@ struct Command {
 }
 
 struct Generator<'a> {
-    shape: &'a Params,
+    params: &'a HistoryParams,
     random: fastrand::Rng,
     now: u64,
     store: Specification,
@@ -69,14 +69,14 @@ struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    fn new(shape: &'a Params) -> Self {
+    fn new(params: &'a HistoryParams) -> Self {
         Self {
-            shape,
-            random: fastrand::Rng::with_seed(shape.seed),
+            params,
+            random: fastrand::Rng::with_seed(params.seed),
             now: 0,
             store: Specification::default(),
-            clients: (0..shape.client_count).map(|_| ClientState::Idle).collect(),
-            sequences: (0..shape.client_count).map(|_| 0).collect(),
+            clients: (0..params.client_count).map(|_| ClientState::Idle).collect(),
+            sequences: (0..params.client_count).map(|_| 0).collect(),
             last_positions: BTreeMap::new(),
             delayed_commands: Vec::new(),
             records: Vec::new(),
@@ -116,7 +116,7 @@ impl<'a> Generator<'a> {
     fn start_command(&mut self, client: usize) -> Command {
         self.sequences[client] += 1;
         let sequence = self.sequences[client];
-        let key = self.random.u64(..self.shape.key_count);
+        let key = self.random.u64(..self.params.key_count);
         let operation = self.random_operation(key, client, sequence);
         let is_read = operation.is_read();
         let client = client as u64;
@@ -148,7 +148,7 @@ impl<'a> Generator<'a> {
     }
 
     fn value_to_write(&mut self, token: Vec<u8>) -> Vec<u8> {
-        match self.shape.distinct_values {
+        match self.params.distinct_values {
             0 => token,
             count => self.random.u32(..count).to_string().into_bytes(),
         }
@@ -157,7 +157,7 @@ impl<'a> Generator<'a> {
     /// Decides the fate of a started command: usually executed, sometimes rejected or left unanswered.
     fn advance_command(&mut self, command: Command) -> ClientState {
         let chance = self.random.u32(..1_000);
-        let Params { unknown_per_mille, rejected_per_mille, .. } = *self.shape;
+        let HistoryParams { unknown_per_mille, rejected_per_mille, .. } = *self.params;
         if chance < unknown_per_mille {
             match self.random.u32(..3) {
                 0 => {}
@@ -178,7 +178,7 @@ impl<'a> Generator<'a> {
 
     fn execute(&mut self, command: &Command) -> Answer {
         let Begun { key, operation, .. } = &command.invocation;
-        let group = GroupId(1 + crc32c::crc32c(key) % self.shape.group_count);
+        let group = GroupId(1 + crc32c::crc32c(key) % self.params.group_count);
         let place = self.next_position(group, operation.is_read());
         let (status, number, value) = self.store.execute(key, operation);
         Answer { status, number, value, place }

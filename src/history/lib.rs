@@ -13,7 +13,7 @@
 //!            └ appends, counters   each acknowledged command once, unknown at most once
 //! ```
 //!
-//! Each check answers with a [`Finding`] that names the records which contradict each other. The checks are
+//! Each check answers with a [`CheckReport`] that names the records which contradict each other. The checks are
 //! independent, so that one catches a bug in another. Their assumptions:
 //!
 //! | check | trusts | does not cover |
@@ -27,40 +27,40 @@
 //! Absent on purpose: sessions' internals, and initial states other than empty.
 
 mod appends;
+mod check_report;
 mod counters;
+mod dependent_writes;
 mod file;
-mod finding;
 mod generate;
-mod growth;
 mod keys;
-mod needs;
-mod open;
 mod order;
+mod possible_states;
+mod prefix_constraint;
 mod record;
 mod replay;
 mod search;
 mod specification;
 #[cfg(test)]
 mod tests;
-mod worlds;
+mod unknown_writes;
 
 pub use appends::check_appends;
+pub use check_report::{CheckReport, Contradiction};
 pub use counters::check_counters;
 pub use file::{History, HistoryError, Writer};
-pub use finding::{Contradiction, Finding};
-pub use generate::{Params, generate};
+pub use generate::{HistoryParams, generate};
 pub use keys::RecordsByKey;
 pub use order::check_order;
 pub use record::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 pub use replay::check_replay;
 pub use search::{SEARCH_STEPS_MAX, check_search};
-pub use specification::{Change, Execution, Specification};
+pub use specification::{ExpectedResult, KeyEffect, Specification};
 
 /// A function that checks one property of a history.
-pub type Check = fn(&RecordsByKey<'_>) -> Finding;
+pub type CheckFn = fn(&RecordsByKey<'_>) -> CheckReport;
 
 /// All checks, starting with the fast ones that use log positions.
-pub const CHECKS: [Check; 5] = [
+pub const CHECKS: [CheckFn; 5] = [
     check_order,
     check_replay,
     |keys| check_search(keys, SEARCH_STEPS_MAX),
@@ -69,7 +69,7 @@ pub const CHECKS: [Check; 5] = [
 ];
 
 /// Runs all checks on `records`.
-pub fn check(records: &[Record]) -> Vec<Finding> {
+pub fn check(records: &[Record]) -> Vec<CheckReport> {
     let keys = RecordsByKey::from_records(records);
     CHECKS.iter().map(|check| check(&keys)).collect()
 }

@@ -19,7 +19,7 @@
 use sunstar_base::collections::{ColdSort, Map};
 use sunstar_base::{GroupId, Sequence, SessionId, Time};
 
-use super::finding::Finding;
+use super::check_report::CheckReport;
 use super::keys::RecordsByKey;
 use super::record::{Place, Record};
 
@@ -31,12 +31,13 @@ pub(super) struct LogRank {
 }
 
 /// The position of an unlogged read, after all commands of its entry.
-const READ_POSITION: u64 = u64::MAX;
+const UNLOGGED_READ_POSITION: u64 = u64::MAX;
 
 impl LogRank {
     pub(super) fn new(record: &Record, place: Place) -> Self {
         let is_beside_log = record.operation.is_read() && record.session.0 == 0;
-        let position = if is_beside_log { READ_POSITION } else { u64::from(place.position) };
+        let position =
+            if is_beside_log { UNLOGGED_READ_POSITION } else { u64::from(place.position) };
         Self { index: place.index.0, position }
     }
 
@@ -47,16 +48,16 @@ impl LogRank {
 }
 
 /// Checks that the log positions of all answers are unique and consistent with real time.
-pub fn check_order(keys: &RecordsByKey<'_>) -> Finding {
-    let mut finding = Finding::new("order");
-    let mut groups: Vec<(GroupId, Vec<SortItem<'_>>)> = Vec::new();
+pub fn check_order(keys: &RecordsByKey<'_>) -> CheckReport {
+    let mut finding = CheckReport::new("order");
+    let mut groups: Vec<(GroupId, Vec<RankedCommand<'_>>)> = Vec::new();
     let mut position_of: Map<GroupId, usize> = Map::default();
     for (_, records) in keys.iter() {
         for &record in records {
             let Some(answer) = record.answer() else { continue };
             let group = answer.place.group;
             if !answer.place.is_known() {
-                finding.undecided += 1;
+                finding.undecided_answers += 1;
                 continue;
             }
             finding.checked += 1;
@@ -64,7 +65,7 @@ pub fn check_order(keys: &RecordsByKey<'_>) -> Finding {
                 groups.push((group, Vec::new()));
                 groups.len() - 1
             });
-            groups[position].1.push(SortItem::new(record, answer.place));
+            groups[position].1.push(RankedCommand::new(record, answer.place));
         }
     }
     groups.cold_sort_by_key(|&(group, _)| group);
@@ -78,33 +79,35 @@ pub fn check_order(keys: &RecordsByKey<'_>) -> Finding {
 
 /// An answered command with copies of its sort keys, which avoid cache misses on the record.
 #[derive(Clone, Copy)]
-struct SortItem<'a> {
+struct RankedCommand<'a> {
     rank: LogRank,
     start: Time,
     end: Time,
     record: &'a Record,
 }
 
-impl<'a> SortItem<'a> {
+impl<'a> RankedCommand<'a> {
     fn new(record: &'a Record, place: Place) -> Self {
         let Record { invoked, completed, .. } = *record;
         Self { rank: LogRank::new(record, place), start: invoked, end: completed, record }
     }
 }
 
-fn check_unique_positions(commands: &mut [SortItem<'_>], finding: &mut Finding) {
+fn check_unique_positions(commands: &mut [RankedCommand<'_>], finding: &mut CheckReport) {
     commands.cold_sort_by_key(|command| (command.rank, command.start));
     for pair in commands.windows(2) {
-        if pair[0].rank == pair[1].rank && pair[0].rank.position != READ_POSITION {
+        if pair[0].rank == pair[1].rank && pair[0].rank.position != UNLOGGED_READ_POSITION {
             finding.add_contradiction("two writes in one place:", [pair[0].record, pair[1].record]);
         }
     }
 }
 
-fn check_unique_sequences(commands: &[SortItem<'_>], finding: &mut Finding) {
+fn check_unique_sequences(commands: &[RankedCommand<'_>], finding: &mut CheckReport) {
     let in_session = commands.iter().filter(|command| command.record.session.0 != 0);
     let mut identities: Vec<(SessionId, Sequence, Time, &Record)> = in_session
-        .map(|&SortItem { start, record, .. }| (record.session, record.sequence, start, record))
+        .map(|&RankedCommand { start, record, .. }| {
+            (record.session, record.sequence, start, record)
+        })
         .collect();
     identities.cold_sort_by_key(|&(session, sequence, start, _)| (session, sequence, start));
     for pair in identities.windows(2) {
@@ -117,13 +120,13 @@ fn check_unique_sequences(commands: &[SortItem<'_>], finding: &mut Finding) {
     }
 }
 
-fn check_real_time_order(commands: &mut [SortItem<'_>], finding: &mut Finding) {
+fn check_real_time_order(commands: &mut [RankedCommand<'_>], finding: &mut CheckReport) {
     let mut ended = commands.to_vec();
     ended.cold_sort_by_key(|command| (command.end, command.rank));
     commands.cold_sort_by_key(|command| (command.start, command.rank));
     let mut ended = ended.into_iter().peekable();
     // Track the highest-ranked command that has completed so far.
-    let mut latest: Option<SortItem<'_>> = None;
+    let mut latest: Option<RankedCommand<'_>> = None;
     for begun in commands.iter() {
         while let Some(over) = ended.next_if(|over| over.end < begun.start) {
             if latest.is_none_or(|latest| latest.rank < over.rank) {

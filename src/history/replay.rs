@@ -7,7 +7,7 @@
 //! or the finding names the first that is not. Together with the order check it then is linearizability.
 //!
 //! A write of unknown outcome has no place. It ran at most once, after the commands that had completed when it started.
-//! The replay keeps all [worlds](super::worlds) that the answers leave possible, so that it never blames an answer that
+//! The replay keeps all [worlds](super::possible_states) that the answers leave possible, so that it never blames an answer that
 //! some choice of open writes explains, and does blame what none explains: a write of unknown outcome seen twice, or
 //! seen before it began.
 //!
@@ -22,45 +22,45 @@ use std::fmt::Write as _;
 use sunstar_base::Time;
 use sunstar_base::collections::ColdSort;
 
-use super::finding::{Finding, format_value};
-use super::growth::PrefixConstraint;
+use super::check_report::{CheckReport, format_value};
 use super::keys::RecordsByKey;
-use super::open::UnknownWrites;
 use super::order::LogRank;
+use super::possible_states::{AnswerCheck, PossibleStates};
+use super::prefix_constraint::PrefixConstraint;
 use super::record::{Answer, Record};
-use super::specification::Execution;
-use super::worlds::{AnswerCheck, PossibleStates};
+use super::specification::ExpectedResult;
+use super::unknown_writes::UnknownWrites;
 
 /// Checks each key's answers by replaying its commands in log order.
-pub fn check_replay(keys: &RecordsByKey<'_>) -> Finding {
-    let mut finding = Finding::new("replay");
+pub fn check_replay(keys: &RecordsByKey<'_>) -> CheckReport {
+    let mut finding = CheckReport::new("replay");
     for (_, records) in keys.iter() {
         replay_key(records, &mut finding);
     }
     finding
 }
 
-fn replay_key(records: &[&Record], finding: &mut Finding) {
+fn replay_key(records: &[&Record], finding: &mut CheckReport) {
     let answered = sorted_by_rank(records);
     let mut places = answered.iter().map(|answered| answered.answer.place);
     if let Some(first) = places.next()
         && (!first.is_known() || places.any(|place| place.group != first.group))
     {
-        finding.undecided += answered.len() as u64;
+        finding.undecided_answers += answered.len() as u64;
         return;
     }
-    let open = UnknownWrites::from_records(records);
-    let growth = PrefixConstraint::from_records(records);
+    let unknown = UnknownWrites::from_records(records);
+    let prefix = PrefixConstraint::from_records(records);
     let earliest_end = earliest_end_times(&answered);
-    let mut worlds = PossibleStates::new(&open);
+    let mut states = PossibleStates::new(&unknown);
     let mut last: Option<&AnsweredCommand<'_>> = None;
     for (this, until) in answered.iter().zip(earliest_end) {
         let is_next = last.is_some_and(|last| last.rank.is_adjacent_to(this.rank));
-        match worlds.step(&open, growth, (!is_next).then_some(until), this.record, this.answer) {
+        match states.step(&unknown, prefix, (!is_next).then_some(until), this.record, this.answer) {
             AnswerCheck::Consistent => finding.checked += 1,
-            AnswerCheck::Undecided => finding.undecided += 1,
+            AnswerCheck::Undecided => finding.undecided_answers += 1,
             AnswerCheck::Contradicts => {
-                let text = explain_contradiction(&worlds, open.count(), this);
+                let text = explain_contradiction(&states, unknown.count(), this);
                 let last = last.map(|last| last.record);
                 finding.add_contradiction(text, last.into_iter().chain([this.record]));
                 return;
@@ -103,15 +103,15 @@ fn earliest_end_times(answered: &[AnsweredCommand<'_>]) -> Vec<Time> {
 }
 
 fn explain_contradiction(
-    worlds: &PossibleStates,
+    states: &PossibleStates,
     open_count: usize,
     this: &AnsweredCommand<'_>,
 ) -> String {
-    let PossibleStates::Known(worlds) = worlds else {
+    let PossibleStates::Known(states) = states else {
         unreachable!("what is lost contradicts nothing")
     };
-    let held = worlds[0].value.as_deref();
-    let should = Execution::compute(&this.record.operation, held);
+    let held = states[0].value.as_deref();
+    let should = ExpectedResult::compute(&this.record.operation, held);
     let mut text = format!(
         "the last command finds {} behind the one before it and should have said {}",
         format_value(held),

@@ -6,8 +6,8 @@
 //!
 //! - a read or a refusal that fits is taken at once: whatever order there is, it may as well come first
 //!   (not so a put of what is there already: it may be what brings that back later);
-//! - a state from which no [later read](super::growth) can follow is abandoned;
-//! - writes of unknown outcome are put only where an answer [needs](super::needs) them;
+//! - a state from which no [later read](super::prefix_constraint) can follow is abandoned;
+//! - writes of unknown outcome are put only where an answer [needs](super::dependent_writes) them;
 //! - what leads to a value that is read next is tried first, writes of unknown outcome otherwise last, and two
 //!   states that differ only in them are compared: one that used up no more can do all that the other can.
 //!
@@ -23,29 +23,29 @@ use std::rc::Rc;
 use sunstar_base::Time;
 use sunstar_base::collections::{ColdSort, Map};
 
-use super::finding::{Finding, format_value};
-use super::growth::PrefixConstraint;
+use super::check_report::{CheckReport, format_value};
+use super::dependent_writes::{DependentWrites, answer_matches, masks_earlier_writes};
 use super::keys::RecordsByKey;
-use super::needs::{DependentWrites, answer_matches, masks_earlier_writes};
-use super::open::{ExecutedCounts, UnknownWrites, dominates, is_blind_write};
+use super::prefix_constraint::PrefixConstraint;
 use super::record::{Answer, Operation, Record, Status};
-use super::specification::{Change, Execution};
+use super::specification::{ExpectedResult, KeyEffect};
+use super::unknown_writes::{ExecutedCounts, UnknownWrites, dominates, is_blind_write};
 
 /// Steps of the search for one key before it gives up.
 pub const SEARCH_STEPS_MAX: u64 = 5_000_000;
 
 /// Searches for a linearization of every key, with at most `steps_max` steps per key.
-pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> Finding {
-    let mut finding = Finding::new("search");
+pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> CheckReport {
+    let mut finding = CheckReport::new("search");
     for (key, records) in keys.iter() {
         let mut search = Search::new(records, steps_max);
         match search.run() {
-            Verdict::Linearizable => finding.checked += search.answered_commands.len() as u64,
-            Verdict::Unfinished => {
-                finding.undecided += search.answered_commands.len() as u64;
+            SearchResult::Linearizable => finding.checked += search.answered_commands.len() as u64,
+            SearchResult::Unfinished => {
+                finding.undecided_answers += search.answered_commands.len() as u64;
                 finding.unfinished_keys.push(key.to_vec());
             }
-            Verdict::NotLinearizable => {
+            SearchResult::NotLinearizable => {
                 let (text, records) = search.dead_end.explain(&search);
                 finding.add_contradiction(text, records);
             }
@@ -54,7 +54,7 @@ pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> Finding {
     finding
 }
 
-enum Verdict {
+enum SearchResult {
     Linearizable,
     NotLinearizable,
     /// The search ran out of steps.
@@ -66,7 +66,7 @@ enum Verdict {
 enum Candidate {
     /// An answered command, by its index in `Search::answered_commands`.
     Answered(usize),
-    /// A write of unknown outcome, by the index of its class.
+    /// A write of unknown outcome, by the index of its set of identical writes.
     Unknown(usize),
 }
 
@@ -91,7 +91,7 @@ struct Search<'a> {
     linearized_hash: u128,
     /// A random number for each answered command.
     command_hashes: Vec<u128>,
-    /// How many writes of unknown outcome are linearized, per class.
+    /// How many writes of unknown outcome are linearized, for each set of identical writes.
     executed_counts: ExecutedCounts,
     current_value: ValueId,
     values: ValueInterner,
@@ -114,7 +114,7 @@ impl<'a> Search<'a> {
             remaining: RemainingList::new(answered_commands.len()),
             linearized_hash: 0,
             command_hashes: answered_commands.iter().map(|_| random.u128(..)).collect(),
-            executed_counts: unknown_writes.zero_counts(),
+            executed_counts: unknown_writes.none_executed(),
             current_value: ValueInterner::ABSENT,
             values: ValueInterner::new(),
             stack: Vec::new(),
@@ -127,21 +127,23 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn run(&mut self) -> Verdict {
+    fn run(&mut self) -> SearchResult {
         while self.remaining.count > 0 {
-            let Some(left) = self.steps_left.checked_sub(1) else { return Verdict::Unfinished };
+            let Some(left) = self.steps_left.checked_sub(1) else {
+                return SearchResult::Unfinished;
+            };
             self.steps_left = left;
             let mut picks = self.candidates();
             match picks.pop() {
                 Some(pick) => self.linearize(pick, picks),
                 None => {
                     if !self.backtrack() {
-                        return Verdict::NotLinearizable;
+                        return SearchResult::NotLinearizable;
                     }
                 }
             }
         }
-        Verdict::Linearizable
+        SearchResult::Linearizable
     }
 
     /// Returns the commands that can be linearized next, best last. Empty if this state was already explored.
@@ -149,7 +151,7 @@ impl<'a> Search<'a> {
         let held = self.values.get(self.current_value);
         let mut picks = Vec::new();
         // Collect the commands that could be next, but may need writes of unknown outcome before them.
-        let mut needy: Vec<&Record> = Vec::new();
+        let mut unexplained: Vec<&Record> = Vec::new();
         if !self.prefix_constraint.allows_value(held) {
             return picks;
         }
@@ -174,16 +176,16 @@ impl<'a> Search<'a> {
                 picks.push(Candidate::Answered(at));
             }
             if !(hides && (fitted || fits_now)) {
-                needy.push(record);
+                unexplained.push(record);
             }
         }
         picks.reverse();
-        self.add_unknown_writes(&mut picks, &needy, earliest_end);
+        self.add_unknown_writes(&mut picks, &unexplained, earliest_end);
         let wanted: Vec<&[u8]> =
-            needy.iter().filter_map(|record| answer_of(record).value.as_deref()).collect();
+            unexplained.iter().filter_map(|record| answer_of(record).value.as_deref()).collect();
         if picks.len() > 1 && !wanted.is_empty() {
             let leads_there = |pick: &Candidate| {
-                let change = Execution::compute(self.operation(*pick), held).change;
+                let change = ExpectedResult::compute(self.operation(*pick), held).change;
                 wanted.iter().any(|wanted| yields_prefix(&change, held, wanted))
             };
             picks.sort_by_cached_key(leads_there);
@@ -200,29 +202,29 @@ impl<'a> Search<'a> {
         picks
     }
 
-    /// Prepends the writes of unknown outcome that may explain the answer of a `needy` record, so that they are tried last.
-    fn add_unknown_writes(&self, picks: &mut Vec<Candidate>, needy: &[&Record], until: Time) {
-        if self.unknown_writes.is_empty() || needy.is_empty() {
+    /// Prepends the writes of unknown outcome that may explain an `unexplained` record, so that they are tried last.
+    fn add_unknown_writes(&self, picks: &mut Vec<Candidate>, unexplained: &[&Record], until: Time) {
+        if self.unknown_writes.is_empty() || unexplained.is_empty() {
             return;
         }
         let held = self.values.get(self.current_value);
         let after_open = self.value_before_unknown().is_some();
-        let builders = DependentWrites::new(
+        let dependent = DependentWrites::new(
             self.unknown_writes.available_classes(&self.executed_counts, until).map(|(_, it)| it),
         );
         for (class, operation) in
             self.unknown_writes.available_classes(&self.executed_counts, until)
         {
-            let change = Execution::compute(operation, held).change;
+            let change = ExpectedResult::compute(operation, held).change;
             if after_open && is_blind_write(operation) || !change.alters_value(held) {
                 continue;
             }
             let mut after = held.map(<[u8]>::to_vec);
             change.apply(&mut after);
             let leads_to = |record: &&Record| {
-                builders.may_explain_answer(record, answer_of(record), after.as_deref())
+                dependent.may_explain_answer(record, answer_of(record), after.as_deref())
             };
-            if needy.iter().any(leads_to) {
+            if unexplained.iter().any(leads_to) {
                 picks.insert(0, Candidate::Unknown(class));
             }
         }
@@ -231,12 +233,12 @@ impl<'a> Search<'a> {
     /// Returns the key's value before the writes of unknown outcome on top of the stack, if there are any.
     #[expect(clippy::option_option, reason = "an absent key is a state too")]
     fn value_before_unknown(&self) -> Option<Option<&[u8]>> {
-        let open =
+        let unknown =
             self.stack.iter().rev().take_while(|it| matches!(it.choice, Candidate::Unknown(_)));
-        open.last().map(|first| self.values.get(first.previous_value))
+        unknown.last().map(|first| self.values.get(first.previous_value))
     }
 
-    /// Whether this state or a dominating one was visited before. Records the state if not.
+    /// Whether the search has reached this state before, using no more unknown writes. Records the state if not.
     fn check_visited(&mut self) -> bool {
         let seen = self.visited.entry((self.linearized_hash, self.current_value)).or_default();
         if seen.iter().any(|used| dominates(used, &self.executed_counts)) {
@@ -292,11 +294,11 @@ fn answer_of(record: &Record) -> &Answer {
 }
 
 /// Whether applying `change` to `held` yields a prefix of `wanted`.
-fn yields_prefix(change: &Change<'_>, held: Option<&[u8]>, wanted: &[u8]) -> bool {
+fn yields_prefix(change: &KeyEffect<'_>, held: Option<&[u8]>, wanted: &[u8]) -> bool {
     match change {
-        Change::Keep | Change::Remove => false,
-        Change::Set(value) => wanted.starts_with(value),
-        Change::Extend(tail) => {
+        KeyEffect::Keep | KeyEffect::Remove => false,
+        KeyEffect::Set(value) => wanted.starts_with(value),
+        KeyEffect::Extend(tail) => {
             let rest = wanted.strip_prefix(held.unwrap_or_default());
             rest.is_some_and(|rest| rest.starts_with(tail))
         }
@@ -364,7 +366,7 @@ impl ValueInterner {
     /// Returns the value that results from applying `operation` to `before`.
     fn apply(&mut self, before: ValueId, operation: &Operation) -> ValueId {
         let held = self.by_id[before].clone();
-        let change = Execution::compute(operation, held.as_deref()).change;
+        let change = ExpectedResult::compute(operation, held.as_deref()).change;
         if !change.alters_value(held.as_deref()) {
             return before;
         }

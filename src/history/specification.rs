@@ -11,18 +11,18 @@ use super::record::{Answer, Operation, Status};
 
 /// The specified result and effect of a command on a given value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Execution<'a> {
+pub struct ExpectedResult<'a> {
     /// The command's result code.
     pub status: Status,
     /// The numeric result, as in [`Answer`].
     pub number: i64,
     /// The command's effect on the key.
-    pub change: Change<'a>,
+    pub change: KeyEffect<'a>,
 }
 
 /// The effect of a command on its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change<'a> {
+pub enum KeyEffect<'a> {
     /// The key is unchanged.
     Keep,
     /// The key is deleted.
@@ -33,30 +33,30 @@ pub enum Change<'a> {
     Extend(&'a [u8]),
 }
 
-impl<'a> Execution<'a> {
+impl<'a> ExpectedResult<'a> {
     /// Evaluates `operation` on a key with the value `held`.
     pub fn compute(operation: &'a Operation, held: Option<&[u8]>) -> Self {
         let done = |number, change| Self { status: Status::Done, number, change };
-        let refused = |status| Self { status, number: 0, change: Change::Keep };
+        let refused = |status| Self { status, number: 0, change: KeyEffect::Keep };
         match operation {
             Operation::Get | Operation::Delete if held.is_none() => refused(Status::NotFound),
-            Operation::Delete => done(1, Change::Remove),
+            Operation::Delete => done(1, KeyEffect::Remove),
             Operation::CompareAndSet { expected, .. } | Operation::Compare { expected }
                 if expected.as_deref() != held =>
             {
                 refused(Status::CompareFailed)
             }
-            Operation::Get | Operation::Compare { .. } => done(0, Change::Keep),
+            Operation::Get | Operation::Compare { .. } => done(0, KeyEffect::Keep),
             Operation::Put { value } | Operation::CompareAndSet { value, .. } => {
                 if value.len() > VALUE_MAX {
                     return refused(Status::ValueTooLarge);
                 }
-                done(0, Change::Set(Cow::Borrowed(value)))
+                done(0, KeyEffect::Set(Cow::Borrowed(value)))
             }
             Operation::Append { value } => {
                 let length = held.unwrap_or_default().len() + value.len();
                 match i64::try_from(length) {
-                    Ok(number) if length <= VALUE_MAX => done(number, Change::Extend(value)),
+                    Ok(number) if length <= VALUE_MAX => done(number, KeyEffect::Extend(value)),
                     _ => refused(Status::ValueTooLarge),
                 }
             }
@@ -65,21 +65,25 @@ impl<'a> Execution<'a> {
                     return refused(Status::NotANumber);
                 };
                 match number.checked_add(*delta) {
-                    Some(sum) => done(sum, Change::Set(Cow::Owned(sum.to_string().into_bytes()))),
+                    Some(sum) => {
+                        done(sum, KeyEffect::Set(Cow::Owned(sum.to_string().into_bytes())))
+                    }
                     None => refused(Status::Overflow),
                 }
             }
         }
     }
 
-    /// Whether this result equals the answer `told`. `held` is the key's value before the command.
-    pub fn matches(&self, operation: &Operation, held: Option<&[u8]>, told: &Answer) -> bool {
+    /// Whether this result equals the client's `answer`. `held` is the key's value before the command.
+    pub fn matches(&self, operation: &Operation, held: Option<&[u8]>, answer: &Answer) -> bool {
         let value = if operation.is_read() { held } else { None };
-        self.status == told.status && self.number == told.number && told.value.as_deref() == value
+        self.status == answer.status
+            && self.number == answer.number
+            && answer.value.as_deref() == value
     }
 }
 
-impl Change<'_> {
+impl KeyEffect<'_> {
     /// Applies the change to the value `held`.
     pub fn apply(&self, held: &mut Option<Vec<u8>>) {
         match self {
@@ -116,7 +120,8 @@ impl Specification {
     /// Executes a command, and returns its status, its numeric result and, for a read, the value.
     pub fn execute(&mut self, key: &[u8], operation: &Operation) -> (Status, i64, Option<Vec<u8>>) {
         let mut held = self.keys.remove(key);
-        let Execution { status, number, change } = Execution::compute(operation, held.as_deref());
+        let ExpectedResult { status, number, change } =
+            ExpectedResult::compute(operation, held.as_deref());
         let read = if operation.is_read() { held.clone() } else { None };
         change.apply(&mut held);
         if let Some(value) = held {

@@ -1,8 +1,8 @@
 //! Parts of a node's production code, isolated for benchmarks.
 
-mod floor_ring;
+mod baseline_ring;
 
-pub use floor_ring::{BaselineRing, RingCounters, SocketBuffers};
+pub use baseline_ring::{BaselineRing, RingCounters, SocketBuffers};
 
 use std::io;
 use std::path::Path;

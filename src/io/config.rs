@@ -8,8 +8,8 @@ use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
 use sunstar_peering::{FoundingConfig, InitialLaneCounts};
 use sunstar_placement::{NodeInfo, Overrides, ShardMap};
 
-use super::exporting::Exporter;
-use super::reloading::Reloader;
+use super::rdb_export::Exporter;
+use super::reloader::Reloader;
 use super::security::Security;
 
 /// A node's startup configuration. The `server` module builds it from flags and files.
@@ -23,7 +23,7 @@ pub struct NodeConfig {
     /// The bootstrap settings, if this is one of the cluster's initial nodes. With an empty data directory, the node
     /// determines `cluster`, `initial_groups` and `shard_map` during startup.
     pub founding: Option<FoundingConfig>,
-    /// The lane counts that the cluster may have been bootstrapped with. Used with `founding`.
+    /// The numbers of lanes (parallel Raft logs per group) that bootstrap may have used. Used with `founding`.
     pub initial_lanes: InitialLaneCounts,
     /// The directory of all durable data; formatted at the first start.
     pub data_dir: PathBuf,

@@ -20,9 +20,9 @@ pub mod bench;
 mod config;
 mod data_dir;
 mod disk;
-mod exporting;
 mod node;
-mod reloading;
+mod rdb_export;
+mod reloader;
 mod ring;
 mod sampler;
 mod security;
@@ -34,13 +34,13 @@ pub use data_dir::{
     DataDirError, RecoverFilesError, StoredMap, StoredMapError, core_root, read_identity,
 };
 pub use disk::{parse_segment_name, parse_snapshot_name, read_end_mark};
-pub use exporting::Exporter;
-pub use node::{DiskProfile, Finding, Grade, check_machine, memory_file_system};
+pub use node::{CheckStatus, DiskProfile, Finding, check_machine, memory_file_system};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, reset_default_user, run,
     run_preflight, run_skipping_commands,
 };
-pub use reloading::{Reload, Reloader};
+pub use rdb_export::Exporter;
+pub use reloader::{Reload, Reloader};
 pub use security::{Port, Security, TlsMode};
 pub use sunstar_admin::{
     Archiver, BackupSource, GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep,
@@ -48,7 +48,7 @@ pub use sunstar_admin::{
 };
 pub use sunstar_peering::{Founders, FoundingConfig, InitialLaneCounts, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
-pub use sunstar_resp::checked_setting;
+pub use sunstar_resp::validate_setting;
 pub use system::allocator::Allocator;
 
 // The request and response types of the administration port.

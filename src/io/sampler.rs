@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
-use sunstar_admin::{BackupThread, Detail, Inbox, Query, SamplerOutput, readmission, submit};
+use sunstar_admin::{BackupThread, Detail, Query, QuerySender, SamplerOutput, readmission, submit};
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_metrics::{
-    HostStats, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample, Volume,
+    DiskSpace, HostStats, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample,
 };
-use sunstar_placement::{NodeState, PlanStatus, Tasks};
+use sunstar_placement::{NodeState, NodeTasks, PlanStatus};
 use sunstar_reactor::{AdminOutcome, MasterRequest, PlacementView};
 
 use crate::config::NodeConfig;
-use crate::data_dir::Progress;
+use crate::data_dir::RecoveryProgress;
 use crate::system::{Clock, cpus, process, threads};
 
 const SAMPLING_PERIOD: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
@@ -40,7 +40,7 @@ struct SamplerThread {
     cpuset: Vec<usize>,
     reports_load: bool,
     clock: Clock,
-    inbox: Inbox,
+    inbox: QuerySender,
     /// Sends the nodes whose connections were rejected to the readmission thread.
     readmission_sender: Sender<Vec<(NodeId, bool)>>,
     backup_thread: BackupThread,
@@ -53,8 +53,8 @@ impl Sampler {
     pub(crate) fn start(
         config: &NodeConfig,
         clock: Clock,
-        recovery: Arc<Progress>,
-        inbox: Inbox,
+        recovery: Arc<RecoveryProgress>,
+        inbox: QuerySender,
     ) -> io::Result<Self> {
         let uptime = Micros::from_secs(clock.uptime_seconds());
         let started_at = WallTime(clock.wall_time(clock.now()).0.saturating_sub(uptime.0));
@@ -124,39 +124,40 @@ impl SamplerThread {
         let sample = report.map(|it| Sample::new(it, host_stats));
         let reported = sample.as_ref().filter(|_| self.reports_load);
         let load = reported.and_then(|it| self.monitor.load_since_last(now, it));
-        let forecast = load
+        let load_forecast = load
             .and_then(|load| self.query(MasterRequest::Report { node: self.node, load })?.forecast);
         let is_sampled = sample.is_some();
         let digest = self.monitor.observe(now, wall_time, sample);
-        let chores = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
+        let tasks = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
         if !refused.is_empty() {
             // If the readmission thread is busy, the next sample reports these nodes again.
             _ = self.readmission_sender.try_send(
-                refused.into_iter().map(|it| (it, chores.readmit.contains(&it))).collect(),
+                refused.into_iter().map(|it| (it, tasks.readmit.contains(&it))).collect(),
             );
         }
-        self.backup_thread.submit(chores);
+        self.backup_thread.submit(tasks);
         let (encoded_digest, plan_status) = (digest.encode(), self.plan_status.clone());
-        let (digest, forecast) = (Arc::new(digest), forecast.map(|it| *it));
-        let observation = Arc::new(SamplerOutput { digest, host_stats, forecast, plan_status });
-        self.inbox.post(Query::PublishSample { observation, encoded_digest });
+        let (digest, load_forecast) = (Arc::new(digest), load_forecast.map(|it| *it));
+        let output = Arc::new(SamplerOutput { digest, host_stats, load_forecast, plan_status });
+        self.inbox.post(Query::PublishSample { output, encoded_digest });
     }
 
     /// Reports this node's state to the shard master and returns the tasks that it assigns. If the master does not
     /// respond, its previous response is kept, since the policy rarely changes.
-    fn report_state(&mut self, now: Time) -> Option<Tasks> {
+    fn report_state(&mut self, now: Time) -> Option<NodeTasks> {
         let (NodeState { zone, flags, cores, group_bytes_max, .. }, backup) =
             (self.configured_state.clone(), self.backup_thread.status(now));
         let sampled = self.monitor.node_state()?;
         let state = Box::new(NodeState { zone, flags, cores, group_bytes_max, backup, ..sampled });
-        let mut outlook = *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
-        let chores = std::mem::take(&mut outlook.chores);
-        self.plan_status = Some(Arc::new(outlook));
-        Some(chores)
+        let mut plan_status =
+            *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
+        let tasks = std::mem::take(&mut plan_status.chores);
+        self.plan_status = Some(Arc::new(plan_status));
+        Some(tasks)
     }
 
     fn query(&self, request: MasterRequest) -> Option<PlacementView> {
-        let response = submit(&self.inbox, |asker| Query::Report(request, asker));
+        let response = submit(&self.inbox, |responder| Query::ReportToMaster(request, responder));
         match response.recv_timeout(MASTER_TIMEOUT) {
             Ok(AdminOutcome::Placement(answer)) => answer.ok(),
             _ => None,
@@ -178,12 +179,12 @@ pub(super) fn with_process_usage(host: HostStats) -> HostStats {
 fn redis_listeners(config: &NodeConfig) -> Vec<RedisListener> {
     let Some(resp) = &config.resp else { return Vec::new() };
     resp.all_listeners()
-        .map(|(door, forwards)| RedisListener::new(door.advertised.clone(), forwards))
+        .map(|(listener, forwards)| RedisListener::new(listener.advertised.clone(), forwards))
         .collect()
 }
 
-fn volume_space(directory: &Path) -> Option<Volume> {
+fn volume_space(directory: &Path) -> Option<DiskSpace> {
     let volume = rustix::fs::statvfs(directory).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
-    Some(Volume { size: bytes(volume.f_blocks), available: bytes(volume.f_bavail) })
+    Some(DiskSpace { size: bytes(volume.f_blocks), available: bytes(volume.f_bavail) })
 }

@@ -22,18 +22,18 @@
 //! **Snapshots** pause nothing: pages, tables and sessions are reference-counted, [`Snapshot`] holds references, and
 //! shared data is copied on write.
 //!
-//! **Slots move** between groups by entries of both groups' logs: `machine/movement` has the calls, and [`SlotExport`]
+//! **Slots move** between groups by entries of both groups' logs: `machine/migration` has the calls, and [`SlotExport`]
 //! carries the content. The host decides when a slot moves, and sends its chunks to the other group.
 //!
 //! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`SizeLimit`] of memory is undone
-//! (`calls/whole`), and so is an atomic batch of which a command fails (`machine/atomic`).
+//! (`calls/atomicity`), and so is an atomic batch of which a command fails (`machine/atomic`).
 //!
-//! **Long calls** run in slices, between which the core does other things: `machine/slices`.
+//! **Long calls** run in slices, between which the core does other things: `machine/time_slices`.
 //!
 //! **Calls and replies beyond a frame** travel in pieces, which wait in records: `commands/entry/stage`.
 //!
 //! **Transactions across groups** (`commands/cross`) lock keys, for which others then wait in a queue: `locks`.
-//! A gateway runs those whose commands depend on each other with these same handlers: `commands/rehearsal`.
+//! A gateway runs those whose commands depend on each other with these same handlers: `commands/trial_run`.
 //!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry.
 //! An expired key that is still in memory is *due*: none is seen by a command or a read, and entries remove them little by little.
@@ -73,25 +73,25 @@ pub use sunstar_store::transfer::{
 };
 pub use sunstar_txn::locks::WaitNotice;
 
-pub use self::api::allowance::{DataLimit, MemoryNeed, SizeLimit};
 pub use self::api::command::{
     Answer, Command, Operation, Position, SessionError, Status, WrongSlot,
 };
 pub use self::api::limits::Limits;
 pub use self::api::lookups::LookupCounts;
+pub use self::api::memory_budget::{DataLimit, RequiredMemory, SizeLimit};
 #[doc(hidden)]
 pub use self::calls::named_keys::{first_key, lock_for_key, named_keys};
-pub use self::commands::entry::draft::predict_requests;
+pub use self::commands::entry::dry_run::predict_requests;
 pub use self::commands::legacy::is_allowed_when_full;
-pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};
+pub use self::commands::trial_run::{KeyCopyCache, ResumeContext, TrialRun, TrialRunConfig};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;
-pub use self::machine::eviction::Victims;
-pub use self::machine::slices::{SuspendedTask, TaskProgress};
+pub use self::machine::eviction::EvictionList;
+pub use self::machine::time_slices::{SuspendedTask, TaskProgress};
+pub use self::snapshot::backup_view::BackupView;
 #[doc(hidden)]
 pub use self::snapshot::decisions::CommitDecisions;
-pub use self::snapshot::image::View;
-pub use self::snapshot::remains::GarbageQueue;
+pub use self::snapshot::garbage_queue::GarbageQueue;
 pub use self::snapshot::restore::{RestoreError, Restorer};
 pub use self::snapshot::writer::Snapshot;
 pub use self::state::session::{SESSION_IDLE_MAX, SessionView};

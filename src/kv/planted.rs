@@ -1,7 +1,7 @@
 //! Bugs planted in the state machine, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// A retry is executed again.
+    /// A retried command is executed again instead of being answered from its session's cache.
     RetryExecuted,
     /// A session's results are not in the snapshot.
     SnapshotWithoutResults,
@@ -11,7 +11,7 @@ sunstar_base::planted_bugs! {
     ForgottenExecuted,
     /// In an atomic batch, the commands before the one that fails take effect.
     HalfBatch,
-    /// An export of a slot counts as final although the slot is still served.
+    /// A migration's export is marked as the final round although the source group still serves the slot.
     FinalBeforeFrozen,
     /// A slot that is frozen for migration still serves reads.
     FrozenRead,
@@ -35,7 +35,7 @@ sunstar_base::planted_bugs! {
     ScriptSeededLocally,
     /// A call may grow the state beyond its log entry's memory limit.
     AllowanceIgnored,
-    /// A long call runs to its end without a pause.
+    /// A long call runs to completion without yielding to the event loop.
     LongCallHoldsCore,
     /// A call uploaded in chunks keeps only its first chunk; the rest is replaced by zeros.
     PieceDropped,
@@ -53,7 +53,7 @@ sunstar_base::planted_bugs! {
     HeldSlotRead,
     /// A native write does not wait for the locks of its slot.
     HeldSlotWritten,
-    /// A call on several slots of one group looks only at the locks of the first.
+    /// A call on several slots of one group checks only the first slot's locks.
     HeldNeighbourUsed,
     /// Each status query renews an abandoned transaction's lock, so the transaction never expires.
     AskingRenewsHold,
@@ -65,7 +65,7 @@ sunstar_base::planted_bugs! {
     RunOverHeldSlots,
     /// A slot migrates although a transaction has locked a slot range that includes it.
     HeldRunFrozen,
-    /// A backup keeps a prepared slot as it is, although its transaction has committed.
+    /// A backup omits a slot's prepared writes although their transaction has committed.
     BackupIgnoresDecisions,
     /// A blocking command that finds a later key locked counts as blocked, although it has no deadline.
     HeldPopWaits,
@@ -91,7 +91,7 @@ sunstar_base::planted_bugs! {
     RehearsalNotValidated,
     /// A trial run at the gateway uses a cached copy of a key that has since changed.
     CachedCopyTrusted,
-    /// A slot moves away although the record of its prepared writes is in another slot.
+    /// A slot migrates although its prepared writes are stored in another slot's record.
     GroupedSlotLeaves,
     /// After a migration puts two prepare records of one transaction into one group, both prepare the same slot.
     KeepersShareGroup,

@@ -32,7 +32,7 @@ pub(super) trait Client: Machine {
     /// Returns whether a completed command is available without waiting for I/O.
     fn has_ended(&self) -> bool;
 
-    /// When `handle_timeout` is to be called, if nothing else happens.
+    /// Returns when `handle_timeout` must next be called, if a timer is pending.
     fn deadline(&self) -> Option<Time>;
 
     fn handle_timeout(&mut self, now: Time);
@@ -63,11 +63,11 @@ pub(super) enum CommandResult<'a> {
 
 impl<'a> CommandResult<'a> {
     pub(super) fn from_reply(ticket: u64, reply: &'a [u8]) -> Self {
-        let told = |outcome| {
+        let completed = |outcome| {
             Self::Completed(Completion { ticket, outcome, evidence: Evidence::default() })
         };
         let applied = |effect, number, value| {
-            told(Outcome::Applied(Applied { effect, number, value, place: Place::default() }))
+            completed(Outcome::Applied(Applied { effect, number, value, place: Place::default() }))
         };
         match Reader::new(reply).token() {
             Ok(Token::Simple(_)) => applied(Effect::Done, 0, &[]),
@@ -79,7 +79,7 @@ impl<'a> CommandResult<'a> {
                 message: str::from_utf8(error).unwrap_or("an unreadable error"),
             },
             // The outcome is unknown: `UNCERTAIN` is a gateway timeout, and no workload expects an array reply.
-            _ => told(Outcome::Unknown(Doubt::TimedOut)),
+            _ => completed(Outcome::Unknown(Doubt::TimedOut)),
         }
     }
 

@@ -113,11 +113,11 @@ impl Arguments {
     /// Rejects contradictory options and unwritable output files before the benchmark starts.
     fn check(&self) -> Result<(), String> {
         let workload = self.workload();
-        if let Some((asked, fixed)) = self.read_percent.zip(workload.fixed_read_percent())
-            && asked != fixed
+        if let Some((requested, fixed)) = self.read_percent.zip(workload.fixed_read_percent())
+            && requested != fixed
         {
             return Err(format!(
-                "--read-percent {asked} contradicts --workload {}, which has {fixed} % reads: drop one, or use \
+                "--read-percent {requested} contradicts --workload {}, which has {fixed} % reads: drop one, or use \
                  --workload mixed",
                 workload.name()
             ));
@@ -268,17 +268,17 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
     let options = build_options(arguments, arguments.access.read()?);
     let (_, data_type) = arguments.workload().workload_and_type();
-    let typed =
+    let type_workload =
         data_type.map(|data_type| TypeWorkload { data_type, elements_per_key: arguments.elements });
     if let Some(rates) = &arguments.sweep {
-        return measure_sweep(arguments, &options, typed, rates);
+        return measure_sweep(arguments, &options, type_workload, rates);
     }
-    let mut tell = |progress| {
+    let mut on_progress = |progress| {
         eprintln!("{progress}");
         true
     };
-    let report =
-        super::run_with_data_type(&options, typed, &mut tell).map_err(|error| error.to_string())?;
+    let report = super::run_with_data_type(&options, type_workload, &mut on_progress)
+        .map_err(|error| error.to_string())?;
     arguments.output.print(&report);
     if let Some(path) = &arguments.hgrm {
         write_file(path, &report.hgrm())?;
@@ -289,7 +289,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
 fn measure_sweep(
     arguments: &Arguments,
     options: &LoadOptions,
-    typed: Option<TypeWorkload>,
+    type_workload: Option<TypeWorkload>,
     rates: &[u64],
 ) -> Result<bool, String> {
     if rates.is_empty() {
@@ -297,7 +297,7 @@ fn measure_sweep(
     }
     let title =
         format!("Workload {}, protocol {}", arguments.workload().name(), options.protocol.name());
-    let mut tell = |points: &[RateResult]| {
+    let mut on_results = |points: &[RateResult]| {
         if points.len() == 1 && arguments.output == OutputFormat::Text {
             println!("{TABLE_HEADER}");
         }
@@ -307,10 +307,11 @@ fn measure_sweep(
     // Cap each run, because a rate far above the cluster's capacity would take many times `--duration` to finish.
     let seconds_max = (arguments.warmup + 2 * arguments.duration).as_secs_f64();
     let mut run = |options: &LoadOptions| {
-        let mut goes_on = |progress: Progress| progress.elapsed_s < seconds_max;
-        super::run_with_data_type(options, typed, &mut goes_on).map_err(|error| error.to_string())
+        let mut keep_running = |progress: Progress| progress.elapsed_s < seconds_max;
+        super::run_with_data_type(options, type_workload, &mut keep_running)
+            .map_err(|error| error.to_string())
     };
-    let points = sweep(options, rates, &mut run, &mut tell)?;
+    let points = sweep(options, rates, &mut run, &mut on_results)?;
     if let Some(failure) = points.iter().find_map(|point| point.report.first_failure.as_ref()) {
         eprintln!("first failure: {failure}");
     }

@@ -8,7 +8,7 @@ use sunstar_client::{Completion, Outcome};
 
 use super::client::{Client, CommandResult};
 use super::data_types::TypeWorkload;
-use super::mix::{CommandKind, CommandPlan, Generator};
+use super::generator::{CommandGenerator, CommandKind, CommandPlan};
 use super::options::{LoadError, LoadOptions, Protocol};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
@@ -19,7 +19,7 @@ pub(super) struct Engine<'a, C> {
     clock: Clock,
     sockets: Sockets,
     clients: Vec<ClientState<C>>,
-    generator: Generator,
+    generator: CommandGenerator,
     /// Whether the native client's results hold RESP replies, which may be errors.
     has_resp_results: bool,
     /// The in-flight commands, indexed by ticket.
@@ -67,7 +67,7 @@ struct RunStats {
 impl<'a, C: Client> Engine<'a, C> {
     pub(super) fn connect(
         options: &'a LoadOptions,
-        typed: Option<TypeWorkload>,
+        type_workload: Option<TypeWorkload>,
     ) -> Result<Self, LoadError> {
         let mut clients = Vec::with_capacity(options.connections);
         for number in 0..options.connections {
@@ -76,9 +76,9 @@ impl<'a, C: Client> Engine<'a, C> {
             let client = C::new(options, number);
             clients.push(ClientState { client, outstanding: 0, outstanding_max });
         }
-        let plan = Generator::new(options, typed).preload_command(0);
+        let plan = CommandGenerator::new(options, type_workload).preload_command(0);
         let unused = PendingCommand { plan, started_at: Time(0) };
-        let places = u32::try_from(options.in_flight).expect("checked: 10 million at most");
+        let ticket_count = u32::try_from(options.in_flight).expect("checked: 10 million at most");
         let clock = Clock::new();
         let recorder = match &options.history_path {
             Some(path) => Some(Recorder::create(path, options.in_flight, &clock)?),
@@ -89,10 +89,10 @@ impl<'a, C: Client> Engine<'a, C> {
             clock,
             sockets: Sockets::with_access(options.auth_and_tls.clone())?,
             clients,
-            generator: Generator::new(options, typed),
-            has_resp_results: typed.is_some() && options.protocol == Protocol::Native,
+            generator: CommandGenerator::new(options, type_workload),
+            has_resp_results: type_workload.is_some() && options.protocol == Protocol::Native,
             pending_commands: vec![unused; options.in_flight],
-            free_tickets: (0..places).rev().collect(),
+            free_tickets: (0..ticket_count).rev().collect(),
             in_flight: 0,
             next_client: 0,
             warmup_end: Time(u64::MAX),
@@ -105,25 +105,25 @@ impl<'a, C: Client> Engine<'a, C> {
 
     fn await_servers(&mut self) -> Result<(), LoadError> {
         let LoadOptions { targets, protocol, auth_and_tls, client_options, .. } = self.options;
-        let unreachable = |waited: Micros, complaint: Option<&str>| LoadError::Unreachable {
+        let unreachable = |waited: Micros, server_error: Option<&str>| LoadError::Unreachable {
             targets: targets.join(", "),
             seconds: waited.0 / 1_000_000,
             protocol: *protocol,
-            complaint: complaint.map(|words| format!(" ({words})")).unwrap_or_default(),
+            complaint: server_error.map(|words| format!(" ({words})")).unwrap_or_default(),
         };
         let until = self.clock.now() + client_options.operation_timeout;
         let mut doubt_at = Some(self.clock.now() + PROBE_DELAY);
-        while let Some(waiting) = self.clients.iter().find(|driven| !driven.client.is_ready()) {
+        while let Some(waiting) = self.clients.iter().find(|state| !state.client.is_ready()) {
             if let Some(reason) = waiting.client.refusal() {
                 return Err(LoadError::Refused(reason.to_owned()));
             }
-            let (now, complaint) = (self.clock.now(), waiting.client.complaint());
+            let (now, server_error) = (self.clock.now(), waiting.client.complaint());
             if now >= until {
-                return Err(unreachable(client_options.operation_timeout, complaint));
+                return Err(unreachable(client_options.operation_timeout, server_error));
             }
             if doubt_at.take_if(|at| now >= *at).is_some() {
                 let wrong = describe_mismatch(targets, *protocol != Protocol::Native, auth_and_tls);
-                let no_cluster = complaint.filter(|it| it.contains("cluster support disabled"));
+                let no_cluster = server_error.filter(|it| it.contains("cluster support disabled"));
                 if let Some(cause) = wrong.as_deref().or(no_cluster) {
                     return Err(unreachable(PROBE_DELAY, Some(cause)));
                 }
@@ -149,10 +149,10 @@ impl<'a, C: Client> Engine<'a, C> {
         }
     }
 
-    /// Runs for the configured duration, or until `goes_on` returns false, and returns the report.
+    /// Runs for the configured duration, or until `keep_running` returns false, and returns the report.
     pub(super) fn run_benchmark(
         mut self,
-        goes_on: &mut dyn FnMut(Progress) -> bool,
+        keep_running: &mut dyn FnMut(Progress) -> bool,
     ) -> Result<Report, LoadError> {
         let start = self.clock.now();
         self.warmup_end = start + self.options.warmup;
@@ -170,7 +170,8 @@ impl<'a, C: Client> Engine<'a, C> {
                 None => self.fill_closed_loop(now, end, &mut intended),
             };
             self.poll_once(wake.min(timer.next_at));
-            if self.clock.now() >= timer.next_at && !goes_on(self.progress(start, &mut timer)) {
+            if self.clock.now() >= timer.next_at && !keep_running(self.progress(start, &mut timer))
+            {
                 end = end.min(self.clock.now());
                 // An open loop that is behind schedule drops the commands that it has not started.
                 intended = end;
@@ -237,18 +238,18 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     fn start_command(&mut self, position: usize, plan: CommandPlan, started_at: Time, now: Time) {
-        let place = self.free_tickets.pop().expect("shares add up to the slots");
-        self.pending_commands[place as usize] = PendingCommand { plan, started_at };
-        let driven = &mut self.clients[position];
-        driven.outstanding += 1;
+        let ticket_id = self.free_tickets.pop().expect("shares add up to the slots");
+        self.pending_commands[ticket_id as usize] = PendingCommand { plan, started_at };
+        let state = &mut self.clients[position];
+        state.outstanding += 1;
         self.in_flight += 1;
-        let ticket = u64::from(place);
+        let ticket = u64::from(ticket_id);
         let recorder = &mut self.recorder;
         self.generator.with_command(plan, |command| {
             if let Some(recorder) = recorder {
                 recorder.record_start(ticket, position as u64, &command, now);
             }
-            driven.client.submit(now, ticket, command);
+            state.client.submit(now, ticket, command);
         });
     }
 
@@ -274,10 +275,10 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     fn collect_results(&mut self, position: usize, now: Time) {
-        let driven = &mut self.clients[position];
+        let state = &mut self.clients[position];
         // Reread the clock, so that the history never dates a reply earlier than it was received.
         let taken = self.recorder.as_ref().map(|_| self.clock.now());
-        while let Some(ended) = driven.client.take_ended() {
+        while let Some(ended) = state.client.take_ended() {
             let ended = match ended {
                 CommandResult::Completed(Completion {
                     ticket,
@@ -289,10 +290,10 @@ impl<'a, C: Client> Engine<'a, C> {
             if let (Some(recorder), Some(taken)) = (&mut self.recorder, taken) {
                 recorder.record_result(&ended, taken);
             }
-            let place = u32::try_from(ended.ticket()).expect("a place in slots");
-            let slot = self.pending_commands[place as usize];
-            self.free_tickets.push(place);
-            driven.outstanding -= 1;
+            let index = u32::try_from(ended.ticket()).expect("a place in slots");
+            let slot = self.pending_commands[index as usize];
+            self.free_tickets.push(index);
+            state.outstanding -= 1;
             self.in_flight -= 1;
             if let CommandResult::Completed(completion) = &ended
                 && let Outcome::Applied(applied) = &completion.outcome
@@ -332,7 +333,7 @@ impl<'a, C: Client> Engine<'a, C> {
         let stats = &mut self.stats;
         let latencies = std::mem::replace(&mut stats.earlier_latencies, latency_histogram());
         let span = to_seconds(stats.last_reply_at.max(end).since(self.warmup_end));
-        let counters = || self.clients.iter().map(|driven| driven.client.counters());
+        let counters = || self.clients.iter().map(|state| state.client.counters());
         Report {
             r#loop: if self.options.rate.is_some() { "open" } else { "closed" },
             protocol: self.options.protocol.name(),
@@ -359,11 +360,10 @@ impl<'a, C: Client> Engine<'a, C> {
     /// Closes the clients' sessions, waiting briefly for confirmation.
     fn shut_down(mut self) {
         let until = self.clock.now() + SHUTDOWN_TIMEOUT;
-        for driven in &mut self.clients {
-            driven.client.shut_down(self.clock.now());
+        for state in &mut self.clients {
+            state.client.shut_down(self.clock.now());
         }
-        while self.clock.now() < until
-            && !self.clients.iter().all(|driven| driven.client.is_closed())
+        while self.clock.now() < until && !self.clients.iter().all(|state| state.client.is_closed())
         {
             self.poll_once(until);
         }

@@ -3,7 +3,7 @@
 use sunstar_base::Slot;
 use sunstar_base::slot_runs::Run;
 
-/// How often each key is chosen.
+/// The probability distribution with which keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Distribution {
     /// All keys are equally likely.

@@ -17,8 +17,8 @@ mod client;
 pub mod command_line;
 mod data_types;
 mod engine;
+mod generator;
 mod keys;
-mod mix;
 mod options;
 pub mod parsers;
 mod recorder;
@@ -47,48 +47,48 @@ pub use sunstar_cli::{access, byte_size, ports};
 /// If the options contradict themselves, the cluster cannot be reached or the history cannot be written.
 /// Commands that fail are no error here: the report counts them.
 pub fn run(options: &LoadOptions, progress: &mut dyn FnMut(Progress)) -> Result<Report, LoadError> {
-    run_while(options, &mut |said| {
-        progress(said);
+    run_while(options, &mut |update| {
+        progress(update);
         true
     })
 }
 
-/// Like `run`, but starts no more commands once the progress callback `goes_on` returns false.
+/// Like `run`, but starts no more commands once the progress callback `keep_running` returns false.
 ///
 /// # Errors
 /// As `run`.
 pub fn run_while(
     options: &LoadOptions,
-    goes_on: &mut dyn FnMut(Progress) -> bool,
+    keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
-    run_with_data_type(options, None, goes_on)
+    run_with_data_type(options, None, keep_running)
 }
 
-/// Like `run_while`. If `typed` is given, its Redis commands replace the gets and puts.
+/// Like `run_while`. If `type_workload` is given, its Redis commands replace the gets and puts.
 fn run_with_data_type(
     options: &LoadOptions,
-    typed: Option<TypeWorkload>,
-    goes_on: &mut dyn FnMut(Progress) -> bool,
+    type_workload: Option<TypeWorkload>,
+    keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     options.check()?;
     match options.protocol {
-        Protocol::Native => run_with_client::<Core>(options, typed, goes_on),
+        Protocol::Native => run_with_client::<Core>(options, type_workload, keep_running),
         Protocol::Resp | Protocol::RespCluster => {
-            run_with_client::<RespClient>(options, typed, goes_on)
+            run_with_client::<RespClient>(options, type_workload, keep_running)
         }
     }
 }
 
 fn run_with_client<C: Client>(
     options: &LoadOptions,
-    typed: Option<TypeWorkload>,
-    goes_on: &mut dyn FnMut(Progress) -> bool,
+    type_workload: Option<TypeWorkload>,
+    keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
-    let mut engine = Engine::<C>::connect(options, typed)?;
+    let mut engine = Engine::<C>::connect(options, type_workload)?;
     if options.preload && options.has_reads() {
         engine.preload();
     }
-    engine.run_benchmark(goes_on)
+    engine.run_benchmark(keep_running)
 }
 
 /// CPU time that this process has used, user and system.

@@ -28,13 +28,13 @@ pub struct LoadOptions {
     pub duration: Micros,
     /// How long to run commands before the measurement starts.
     pub warmup: Micros,
-    /// Commands per second to begin, whatever the cluster does (open loop). `None`: closed loop.
+    /// The commands to start per second, regardless of replies (open loop). `None` selects a closed loop.
     pub rate: Option<u64>,
-    /// How many keys there are.
+    /// The number of distinct keys.
     pub key_count: u64,
     /// Restricts keys to these inclusive slot ranges. Empty means all slots.
     pub slot_ranges: Vec<slot_runs::Run>,
-    /// How often each key is chosen.
+    /// The probability distribution with which keys are chosen.
     pub distribution: Distribution,
     /// Bytes of each value written, or appended.
     pub value_size: usize,
@@ -111,7 +111,7 @@ pub enum LoadError {
     #[error(
         "none of {targets} answered as {} within {seconds} s{complaint}: {}",
         protocol.server_description(),
-        protocol.remedy()
+        protocol.unreachable_hint()
     )]
     Unreachable {
         /// The addresses that were tried.
@@ -169,7 +169,7 @@ impl Protocol {
     }
 
     /// Returns advice for when no server responds in this protocol.
-    const fn remedy(self) -> &'static str {
+    const fn unreachable_hint(self) -> &'static str {
         match self {
             Self::Native => "are these the addresses given to --client-addr, and do the nodes run?",
             Self::Resp => "do the servers run, and listen there (of Sunstar: --resp-plain-addr)?",

@@ -16,9 +16,9 @@ pub struct Progress {
     pub p50_us: u64,
     /// The 99th percentile latency since the last progress report, in microseconds.
     pub p99_us: u64,
-    /// Commands rejected, since the beginning.
+    /// The number of commands rejected so far.
     pub errors: u64,
-    /// Commands of unknown outcome, since the beginning.
+    /// The number of commands so far that may or may not have been executed.
     pub unknown: u64,
     /// The number of commands currently in flight.
     pub in_flight: usize,

@@ -41,7 +41,7 @@ const REDIRECTS_MAX: u8 = 5;
 /// Marks a slot whose server is unknown.
 const NO_OWNER: u16 = u16::MAX;
 
-/// A client of one server, or of a cluster.
+/// A sans-I/O Redis-protocol client for a single server or a Redis Cluster.
 #[derive(Debug)]
 pub(super) struct RespClient {
     now: Time,
@@ -124,13 +124,13 @@ impl Client for RespClient {
         let is_read = matches!(command, Command::Get { .. } | Command::Call { reads: true, .. });
         let slot = if self.is_cluster { Slot::of_key(command.key()) } else { Slot::default() };
         let kind = RequestKind::Command { ticket, slot, is_read };
-        let awaited = PendingRequest { kind, deadline: now + self.timeout, redirects: 0 };
+        let pending = PendingRequest { kind, deadline: now + self.timeout, redirects: 0 };
         match command {
-            Command::Get { key } => self.send(awaited, &[b"GET", key]),
-            Command::Put { key, value } => self.send(awaited, &[b"SET", key, value]),
-            Command::Append { key, value } => self.send(awaited, &[b"APPEND", key, value]),
+            Command::Get { key } => self.send(pending, &[b"GET", key]),
+            Command::Put { key, value } => self.send(pending, &[b"SET", key, value]),
+            Command::Append { key, value } => self.send(pending, &[b"APPEND", key, value]),
             Command::Call { call, .. } => {
-                self.send(awaited, &arguments_of(call).expect("the load has made it"));
+                self.send(pending, &arguments_of(call).expect("the load has made it"));
             }
             other => unreachable!("no load has {other:?}"),
         }
@@ -140,7 +140,7 @@ impl Client for RespClient {
         if let Some(completion) = self.local_results.pop_front() {
             return Some(CommandResult::Completed(completion));
         }
-        let (at, ticket, reply) = self.next_answer()?;
+        let (at, ticket, reply) = self.next_reply()?;
         Some(CommandResult::from_reply(ticket, self.links[at].reply_bytes(&reply)))
     }
 
@@ -149,9 +149,9 @@ impl Client for RespClient {
     }
 
     fn deadline(&self) -> Option<Time> {
-        let resumes = !self.retry_queue.is_empty() || self.probe_state == ProbeState::NeedsSend;
+        let has_queued = !self.retry_queue.is_empty() || self.probe_state == ProbeState::NeedsSend;
         let links = self.links.iter().filter_map(Link::deadline);
-        links.chain(resumes.then_some(self.resume_at)).min()
+        links.chain(has_queued.then_some(self.resume_at)).min()
     }
 
     fn handle_timeout(&mut self, now: Time) {
@@ -182,7 +182,7 @@ impl Client for RespClient {
 impl Machine for RespClient {
     fn poll_action(&mut self) -> Option<Action> {
         if self.io_actions.is_empty() && self.now >= self.resume_at {
-            self.resume();
+            self.send_queued();
         }
         let action = self.io_actions.pop_front();
         if let Some(Action::Send { connection }) = action
@@ -233,13 +233,13 @@ impl RespClient {
     }
 
     /// Sends a command, or queues it until its slot's server is known.
-    fn send(&mut self, awaited: PendingRequest, arguments: &[&[u8]]) {
-        match self.route(awaited.kind) {
+    fn send(&mut self, pending: PendingRequest, arguments: &[&[u8]]) {
+        match self.route(pending.kind) {
             Some(at) => {
                 self.schedule_send(at);
-                self.links[at].enqueue(awaited, arguments);
+                self.links[at].enqueue(pending, arguments);
             }
-            None => self.retry_queue.push(QueuedRetry::new(awaited, arguments)),
+            None => self.retry_queue.push(QueuedRetry::new(pending, arguments)),
         }
     }
 
@@ -250,8 +250,8 @@ impl RespClient {
     }
 
     /// Returns the index of the link that a request should be sent on, if known.
-    fn route(&self, asks: RequestKind) -> Option<usize> {
-        match asks {
+    fn route(&self, kind: RequestKind) -> Option<usize> {
+        match kind {
             RequestKind::Command { slot, .. } if self.is_cluster => {
                 let owner = self.slot_owners[slot.position()];
                 (owner != NO_OWNER).then_some(usize::from(owner))
@@ -272,8 +272,8 @@ impl RespClient {
             link.connection = Some(connection);
             if let Some((user, password)) = self.credentials.as_ref().map(Credentials::parts) {
                 let deadline = self.now + self.timeout;
-                let awaited = PendingRequest { kind: RequestKind::Login, deadline, redirects: 0 };
-                link.enqueue(awaited, &[b"AUTH", user, password]);
+                let pending = PendingRequest { kind: RequestKind::Login, deadline, redirects: 0 };
+                link.enqueue(pending, &[b"AUTH", user, password]);
             }
             let address = link.address.clone();
             self.io_actions.push_back(Action::Connect { connection, address });
@@ -286,14 +286,14 @@ impl RespClient {
     }
 
     /// Sends the probe if it is due, and retries the queued commands.
-    fn resume(&mut self) {
+    fn send_queued(&mut self) {
         if self.probe_state == ProbeState::NeedsSend {
             self.probe_state = ProbeState::InFlight;
             let deadline = self.now + self.timeout;
-            let awaited = PendingRequest { kind: RequestKind::Probe, deadline, redirects: 0 };
-            let question: &[&[u8]] =
+            let pending = PendingRequest { kind: RequestKind::Probe, deadline, redirects: 0 };
+            let probe: &[&[u8]] =
                 if self.is_cluster { &[b"CLUSTER", b"SLOTS"] } else { &[b"PING"] };
-            self.send(awaited, question);
+            self.send(pending, probe);
         }
         for retry in std::mem::take(&mut self.retry_queue) {
             let PendingRequest { kind, deadline, .. } = retry.pending_request;
@@ -354,7 +354,7 @@ impl RespClient {
     }
 
     /// Returns the next reply to a benchmark command, with its link's index and its ticket.
-    fn next_answer(&mut self) -> Option<(usize, u64, Reply)> {
+    fn next_reply(&mut self) -> Option<(usize, u64, Reply)> {
         while let Some(&at) = self.readable_links.last() {
             match self.links[at].next_reply() {
                 Ok(Some(reply)) => {
@@ -426,21 +426,21 @@ impl RespClient {
             _ if !self.is_cluster => Ok(Vec::new()),
             _ => parse_slots(bytes, &link.address).map_err(|error| error.to_string()),
         };
-        let knows = |runs: &Vec<SlotRange>| !runs.is_empty() || !self.is_cluster;
+        let is_usable = |runs: &Vec<SlotRange>| !runs.is_empty() || !self.is_cluster;
         let nothing = || format!("{} knows no slots", link.address);
         let is_first = !self.is_ready;
-        match runs.and_then(|runs| if knows(&runs) { Ok(runs) } else { Err(nothing()) }) {
+        match runs.and_then(|runs| if is_usable(&runs) { Ok(runs) } else { Err(nothing()) }) {
             Ok(runs) => {
                 self.update_slot_owners(runs);
                 (self.is_ready, self.probe_state, self.probe_error) =
                     (true, ProbeState::Answered, None);
             }
-            Err(complaint) => self.probe_error = Some(complaint),
+            Err(cause) => self.probe_error = Some(cause),
         }
         if self.is_cluster {
             self.next_server += 1;
         }
-        // Back off, as repeating the request at once gets the same reply. Skip that if the first one succeeded.
+        // Back off unless the first probe has just succeeded, because an immediate retry would get the same reply.
         if !(is_first && self.is_ready) {
             self.back_off();
         }

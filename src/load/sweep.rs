@@ -22,15 +22,15 @@ pub(super) struct RateResult {
 pub(super) const TABLE_HEADER: &str =
     "      rate    answered/s     p50 ms     p99 ms   p99.9 ms   errors  unknown";
 
-/// Runs the benchmark at each rate, and after each run passes all results so far to `tell`. Without `rates`, a closed
-/// loop finds the highest first.
+/// Runs the benchmark at each rate, and after each run passes all results so far to `on_results`. Without `rates`, a
+/// closed loop finds the highest first.
 ///
 /// It ends early once the cluster falls behind: at higher rates, latency would only measure the length of the run.
 pub(super) fn sweep(
     options: &LoadOptions,
     rates: &[u64],
     run: &mut dyn FnMut(&LoadOptions) -> Result<Report, String>,
-    tell: &mut dyn FnMut(&[RateResult]) -> Result<(), String>,
+    on_results: &mut dyn FnMut(&[RateResult]) -> Result<(), String>,
 ) -> Result<Vec<RateResult>, String> {
     let (mut options, mut rates) = (options.clone(), rates.to_vec());
     let mut run = |options: &LoadOptions| match run(options)? {
@@ -53,7 +53,7 @@ pub(super) fn sweep(
         let point = RateResult { rate, report: run(&options)? };
         let is_behind = point.missed_target_rate();
         points.push(point);
-        tell(&points)?;
+        on_results(&points)?;
         if is_behind {
             break;
         }

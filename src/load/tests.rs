@@ -38,48 +38,48 @@ fn check_history(path: &std::path::Path) -> History {
 
 #[test]
 fn closed_loop_counts_its_commands() {
-    let served = Served::start(1, Faults::default());
-    let options = LoadOptions { workload: Workload::Mixed, ..options(&served.addresses) };
+    let servers = Served::start(1, Faults::default());
+    let options = LoadOptions { workload: Workload::Mixed, ..options(&servers.addresses) };
     let report = run_clean(&options);
     assert_eq!((report.r#loop, report.nodes), ("closed", 3));
     assert_eq!(report.ops, report.reads + report.writes);
     assert!(report.reads > 0 && report.writes > 0, "{report}");
     assert_eq!(report.latencies.len(), report.ops);
-    let cluster = served.stop();
+    let cluster = servers.stop();
     assert_eq!(cluster.store.len(), 500, "every key was written before the reads");
     assert_eq!(cluster.session_count(), 0, "the clients closed their sessions");
 }
 
 #[test]
 fn open_loop_starts_commands_at_its_rate() {
-    let served = Served::start(2, Faults::default());
-    let options = LoadOptions { rate: Some(2_000), ..options(&served.addresses) };
+    let servers = Served::start(2, Faults::default());
+    let options = LoadOptions { rate: Some(2_000), ..options(&servers.addresses) };
     let report = run_clean(&options);
     assert_eq!((report.r#loop, report.ops), ("open", 200));
 }
 
 #[test]
 fn appended_values_stay_bounded() {
-    let served = Served::start(3, Faults::default());
+    let servers = Served::start(3, Faults::default());
     let options = LoadOptions {
         workload: Workload::Append,
         value_size: 200,
         key_count: 3,
         in_flight: 6,
-        ..options(&served.addresses)
+        ..options(&servers.addresses)
     };
     run_clean(&options);
-    let longest = served.stop().store.values().map(Vec::len).max().expect("written");
+    let longest = servers.stop().store.values().map(Vec::len).max().expect("written");
     assert!(longest <= 1_024 + 7 * 200, "{longest}");
 }
 
 #[test]
 fn invalid_options_are_rejected_with_a_hint() {
-    let nobody = LoadOptions::default();
-    assert!(matches!(run(&nobody, &mut |_| {}), Err(LoadError::NoTarget)));
+    let no_targets = LoadOptions::default();
+    assert!(matches!(run(&no_targets, &mut |_| {}), Err(LoadError::NoTarget)));
     let targets = vec!["127.0.0.1:1".to_owned()];
-    let few = LoadOptions { targets, connections: 8, in_flight: 4, ..LoadOptions::default() };
-    let error = run(&few, &mut |_| {}).expect_err("fewer commands than connections");
+    let too_few = LoadOptions { targets, connections: 8, in_flight: 4, ..LoadOptions::default() };
+    let error = run(&too_few, &mut |_| {}).expect_err("fewer commands than connections");
     assert_eq!(
         error.to_string(),
         "--in-flight 4 is out of range: each connection needs one command at least, and 10 million \
@@ -89,50 +89,50 @@ fn invalid_options_are_rejected_with_a_hint() {
 
 #[test]
 fn history_records_every_command_and_passes_the_check() {
-    let served = Served::start(2, Faults::default());
+    let servers = Served::start(2, Faults::default());
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("history");
     let options = LoadOptions {
         workload: Workload::Mixed,
         history_path: Some(path.clone()),
         key_count: 50,
-        ..options(&served.addresses)
+        ..options(&servers.addresses)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     let history = check_history(&path);
     // Preload writes are recorded in the history but not counted in the report.
     assert_eq!(history.records.len() as u64, report.ops + options.key_count);
-    let nowhere = LoadOptions { history_path: Some(folder.path().join("no/file")), ..options };
-    let error = run(&nowhere, &mut |_| {}).expect_err("no such folder");
+    let bad_path = LoadOptions { history_path: Some(folder.path().join("no/file")), ..options };
+    let error = run(&bad_path, &mut |_| {}).expect_err("no such folder");
     assert!(error.to_string().starts_with("cannot write the history "), "{error}");
 }
 
-fn redis_options(served: &redis::RunningServers, protocol: Protocol) -> LoadOptions {
-    LoadOptions { protocol, ..options(&served.addresses) }
+fn redis_options(servers: &redis::RunningServers, protocol: Protocol) -> LoadOptions {
+    LoadOptions { protocol, ..options(&servers.addresses) }
 }
 
 #[test]
 fn benchmarks_a_single_redis_server() {
-    let served = redis::RunningServers::start(1, redis::FakeRedis::default());
+    let servers = redis::RunningServers::start(1, redis::FakeRedis::default());
     let options =
-        LoadOptions { workload: Workload::Mixed, ..redis_options(&served, Protocol::Resp) };
+        LoadOptions { workload: Workload::Mixed, ..redis_options(&servers, Protocol::Resp) };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.is_clean() && report.reads > 0 && report.writes > 0, "{report}");
     assert_eq!((report.protocol, report.nodes), ("resp", 1));
     let open = LoadOptions { rate: Some(2_000), workload: Workload::Append, ..options };
     let report = run(&open, &mut |_| {}).expect("it serves");
     assert_eq!((report.r#loop, report.ops), ("open", 200));
-    assert_eq!(served.stop().store.len(), 500, "every key was written before the reads");
+    assert_eq!(servers.stop().store.len(), 500, "every key was written before the reads");
 }
 
 #[test]
 fn follows_redis_cluster_redirects() {
-    let served = redis::RunningServers::start(3, redis::FakeRedis::default());
+    let servers = redis::RunningServers::start(3, redis::FakeRedis::default());
     let options =
-        LoadOptions { workload: Workload::Mixed, ..redis_options(&served, Protocol::RespCluster) };
+        LoadOptions { workload: Workload::Mixed, ..redis_options(&servers, Protocol::RespCluster) };
     let report = run_clean(&options);
     assert_eq!((report.protocol, report.nodes), ("resp-cluster", 3));
-    let redis = served.stop();
+    let redis = servers.stop();
     assert_eq!(redis.store.len(), 500);
     let replies = redis.slot_map_replies;
     assert!(replies > 3, "each client asks again once a slot has moved: {replies}");
@@ -143,7 +143,7 @@ fn follows_redis_cluster_redirects() {
 #[test]
 fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
     let redis = redis::FakeRedis { commands_per_connection: 100, ..redis::FakeRedis::default() };
-    let served = redis::RunningServers::start(3, redis);
+    let servers = redis::RunningServers::start(3, redis);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("history");
     let options = LoadOptions {
@@ -153,7 +153,7 @@ fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
         in_flight: 12,
         // An open loop sends 2,000 commands however slow the machine is, so some connection reaches its command limit.
         rate: Some(20_000),
-        ..redis_options(&served, Protocol::RespCluster)
+        ..redis_options(&servers, Protocol::RespCluster)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.unknown > 0 && report.errors == 0 && report.ops > 0, "{report}");
@@ -162,20 +162,20 @@ fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
 
 #[test]
 fn cluster_mode_against_a_standalone_server_fails_clearly() {
-    let served = redis::RunningServers::start(1, redis::FakeRedis::default());
+    let servers = redis::RunningServers::start(1, redis::FakeRedis::default());
     let client_options =
         Options { operation_timeout: Micros::from_millis(200), ..Options::default() };
-    let options = LoadOptions { client_options, ..redis_options(&served, Protocol::RespCluster) };
+    let options = LoadOptions { client_options, ..redis_options(&servers, Protocol::RespCluster) };
     let error = run(&options, &mut |_| {}).expect_err("it is none").to_string();
-    let address = &served.addresses[0];
+    let address = &servers.addresses[0];
     let words = format!("({address} said: ERR This instance has cluster support disabled)");
     assert!(error.contains(&words) && error.ends_with("--protocol resp"), "{error}");
 }
 
 #[test]
 fn sweep_stops_once_the_cluster_falls_behind() {
-    let served = Served::start(1, Faults::default());
-    let options = options(&served.addresses);
+    let servers = Served::start(1, Faults::default());
+    let options = options(&servers.addresses);
     let model = run(&options, &mut |_| {}).expect("it serves");
     let rates_with = |highest_open: f64| {
         let mut run = |options: &LoadOptions| {

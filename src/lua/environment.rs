@@ -18,7 +18,7 @@ const REPLICATION_MODES: [(&str, u8); 5] =
 /// Strings interned permanently because most runs need them: common replies, and the field names checked in a result.
 const COMMON_STRINGS: &str = "OK ok err double big_number verbatim_string map set";
 
-/// The tables of globals.
+/// The Lua global tables for scripts, for loading function libraries, and for calling their functions.
 #[derive(Clone, Copy)]
 pub(crate) struct Environment {
     pub(crate) script_globals: Root,

@@ -1,6 +1,6 @@
 //! One Lua state: compiles and caches chunks, runs them within the limits, and frees their garbage.
 
-use crate::binding::{Budget, ExitStatus, Heap, Outcome, Root, State, Value, meter};
+use crate::binding::{ExitStatus, Heap, Root, RunOutcome, ScriptBudget, State, Value, meter};
 use crate::chunks::{ChunkCache, ChunkKind};
 use crate::environment::Environment;
 use crate::libraries::{CallBuffers, LibraryState};
@@ -24,7 +24,7 @@ pub(crate) struct Limits {
 /// The base memory limit of a script, in bytes. Reading large data raises it.
 const MEMORY_MAX: usize = 64 << 20;
 
-pub(crate) const LIMITS: Limits = Limits {
+pub(crate) const DEFAULT_LIMITS: Limits = Limits {
     load_work: 50_000_000,
     compile_work: 25_000_000,
     memory_max: MEMORY_MAX,
@@ -53,7 +53,7 @@ const ERROR_MESSAGE_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct Interpreter {
     limits: Limits,
     chunks: ChunkCache,
-    /// Lua's memory after the last collection.
+    /// The Lua state's memory use after the last garbage collection, in bytes.
     live_bytes: usize,
     /// The work that the last run had left, and the memory that it requested.
     #[cfg(test)]
@@ -94,7 +94,7 @@ impl Interpreter {
 
     pub(crate) fn check_syntax(&mut self, source: &[u8]) -> std::result::Result<(), String> {
         let result = self.get_or_compile(Source::Borrowed(source), ChunkKind::Script).map(drop);
-        self.finish(result)
+        self.clean_up_and_report(result)
     }
 
     pub(crate) fn describe_library(
@@ -107,17 +107,19 @@ impl Interpreter {
                 let Limits { load_work: work, memory_max: memory, collects_garbage, .. } =
                     self.limits;
                 // This runs outside the replicated log, so the newest metering rules apply.
-                let prices = CostModel { collects_garbage, meters_all_bytes: true };
-                let terms = Budget { instructions: work, memory, meters_all_bytes: true };
-                let (run, globals) =
-                    (&mut LibraryState::new(prices, &mut self.buffers, None, 0), self.environment);
+                let cost_model = CostModel { collects_garbage, meters_all_bytes: true };
+                let terms = ScriptBudget { instructions: work, memory, meters_all_bytes: true };
+                let (run, globals) = (
+                    &mut LibraryState::new(cost_model, &mut self.buffers, None, 0),
+                    self.environment,
+                );
                 self.state.begin_generation();
                 let loaded =
                     self.state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy);
-                check_loaded(&loaded, prices)?;
+                check_loaded(&loaded, cost_model)?;
                 Ok(run.registry.close().map(|(function, _)| function).collect())
             });
-        let functions: Vec<_> = self.finish(result)?;
+        let functions: Vec<_> = self.clean_up_and_report(result)?;
         if functions.is_empty() {
             return Err("ERR No functions registered".into());
         }
@@ -130,30 +132,32 @@ impl Interpreter {
         let chunk = self.get_or_compile(invocation.source, kind)?;
         let (collects_garbage, meters_all_bytes) =
             (self.limits.collects_garbage, host.meters_all_bytes());
-        let prices = CostModel { collects_garbage, meters_all_bytes };
-        let terms = Budget {
+        let cost_model = CostModel { collects_garbage, meters_all_bytes };
+        let budget = ScriptBudget {
             instructions: invocation.work_max,
             memory: self.memory_max(invocation),
             meters_all_bytes,
         };
         let (state, globals) = (&mut self.state, self.environment);
-        let run = &mut LibraryState::new(prices, &mut self.buffers, Some(host), invocation.seed);
-        run.work_granted = terms.instructions as u64;
+        let run =
+            &mut LibraryState::new(cost_model, &mut self.buffers, Some(host), invocation.seed);
+        run.work_granted = budget.instructions as u64;
 
         state.begin_generation();
         let input =
             [invocation.keys, invocation.args].map(|it| root_string_table(state.heap(), it));
         let mut name = None;
         let outcome = if let Some(wanted) = invocation.function {
-            let loaded = state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy);
-            check_loaded(&loaded, prices)?;
+            let loaded =
+                state.load(budget, run, chunk, globals.load_globals, globals.globals_proxy);
+            check_loaded(&loaded, cost_model)?;
             let (function, callback) = run.registry.close_and_take(wanted)?;
             name = Some(function.name);
             state.invoke(run, callback, globals.function_globals, input)
         } else {
-            state.eval(terms, run, chunk, globals.script_globals, input)
+            state.eval(budget, run, chunk, globals.script_globals, input)
         };
-        let meter = &Meter::new(outcome.heap, prices);
+        let meter = &Meter::new(outcome.heap, cost_model);
         match outcome.exit_status {
             ExitStatus::Returned => {
                 let reply_max = run.reply_bytes_max().unwrap_or(invocation.reply_bytes_max);
@@ -184,7 +188,7 @@ impl Interpreter {
     }
 
     fn compile(&mut self, source: &[u8], kind: ChunkKind) -> Result<Root> {
-        let (wrong_shebang, name, doing) = match kind {
+        let (wrong_shebang, name, action) = match kind {
             ChunkKind::Script => (
                 shebang::flags_of(source).err(),
                 c"@user_script",
@@ -198,26 +202,26 @@ impl Interpreter {
             return Err(Error::Redis(text));
         }
         // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
-        let terms = Budget {
+        let budget = ScriptBudget {
             instructions: self.limits.compile_work,
             memory: self.limits.memory_max,
             meters_all_bytes: false,
         };
-        let Outcome { heap, exit_status, value, .. } =
-            self.state.compile(terms, shebang::strip_shebang(source), name);
+        let RunOutcome { heap, exit_status, value, .. } =
+            self.state.compile(budget, shebang::strip_shebang(source), name);
         match (exit_status, value) {
             (ExitStatus::Returned, Value::Function(_)) => {
                 Ok(self.chunks.insert(heap, source, kind, value))
             }
             (ExitStatus::Failed, Value::String(text)) => {
-                Err(load_error(doing, truncate_message(text.bytes())))
+                Err(load_error(action, truncate_message(text.bytes())))
             }
-            _ => Err(load_error(doing, b"the code is too large or too complex: split it")),
+            _ => Err(load_error(action, b"the code is too large or too complex: split it")),
         }
     }
 
     /// Cleans up after compiling or describing a source, and converts any error to text.
-    fn finish<T>(&mut self, result: Result<T>) -> std::result::Result<T, String> {
+    fn clean_up_and_report<T>(&mut self, result: Result<T>) -> std::result::Result<T, String> {
         let explain = |fault| self.to_error(fault, self.limits.load_work);
         let result = result.map_err(|fault| explain(fault).unwrap_or_else(OverLimit::into_text));
         self.clean_up();
@@ -258,7 +262,7 @@ impl Interpreter {
             |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
         match fault {
             Error::Redis(text) => Ok(text),
-            Error::Message(text) | Error::Argument(_, text) => Ok(format!("ERR {text}")),
+            Error::Message(text) | Error::BadArgument(_, text) => Ok(format!("ERR {text}")),
             Error::Thrown => Ok("ERR unknown error".into()),
             Error::LimitReached(ExitStatus::OutOfMemory) => {
                 Err(OverLimit::Memory(exceeded(format!(
@@ -280,8 +284,8 @@ impl Interpreter {
     }
 }
 
-fn load_error(doing: &str, cause: &[u8]) -> Error {
-    Error::Redis(format!("ERR Error {doing}: {}", String::from_utf8_lossy(cause)))
+fn load_error(action: &str, cause: &[u8]) -> Error {
+    Error::Redis(format!("ERR Error {action}: {}", String::from_utf8_lossy(cause)))
 }
 
 fn root_string_table(heap: Heap, strings: &[&[u8]]) -> Root {
@@ -294,11 +298,11 @@ fn root_string_table(heap: Heap, strings: &[&[u8]]) -> Root {
 }
 
 /// Fails unless a function library's top-level code ran to completion without an error.
-fn check_loaded(outcome: &Outcome, prices: CostModel) -> Result<()> {
+fn check_loaded(outcome: &RunOutcome, cost_model: CostModel) -> Result<()> {
     match outcome.exit_status {
         ExitStatus::Returned => Ok(()),
         ExitStatus::Failed => {
-            let meter = &Meter::new(outcome.heap, prices);
+            let meter = &Meter::new(outcome.heap, cost_model);
             Err(load_error("registering functions", &error_message(meter, outcome.value)?))
         }
         limit => Err(Error::LimitReached(limit)),

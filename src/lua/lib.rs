@@ -29,7 +29,7 @@ mod shebang;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use interpreter::{Interpreter, LIMITS, Limits};
+use interpreter::{DEFAULT_LIMITS, Interpreter, Limits};
 pub use shebang::{Flags, flags_of};
 use sunstar_base::sources::Name;
 
@@ -175,7 +175,8 @@ thread_local! {
     static SPARE: RefCell<[Vec<Box<Interpreter>>; 4]> = RefCell::default();
 }
 
-const NEWEST_LIMITS: Limits = Limits { collects_garbage: true, has_os_clock: true, ..LIMITS };
+const NEWEST_LIMITS: Limits =
+    Limits { collects_garbage: true, has_os_clock: true, ..DEFAULT_LIMITS };
 
 fn with_interpreter<T>(limits: Limits, work: impl FnOnce(&mut Interpreter) -> T) -> T {
     let which = 2 * usize::from(limits.collects_garbage) + usize::from(limits.has_os_clock);
@@ -183,8 +184,8 @@ fn with_interpreter<T>(limits: Limits, work: impl FnOnce(&mut Interpreter) -> T)
     let mut interpreter = spare.unwrap_or_else(|| Box::new(Interpreter::new(limits)));
     let result = work(&mut interpreter);
     SPARE.with_borrow_mut(|spare| {
-        let has_room = spare[which].len() < IDLE_INTERPRETERS_MAX;
-        spare[which].extend(has_room.then_some(interpreter));
+        let has_capacity = spare[which].len() < IDLE_INTERPRETERS_MAX;
+        spare[which].extend(has_capacity.then_some(interpreter));
     });
     result
 }
@@ -201,7 +202,7 @@ pub fn close_interpreters() {
 /// If it reaches a limit.
 pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, OverLimit> {
     let (collects_garbage, has_os_clock) = (invocation.collects_garbage, host.follows_redis_7_4());
-    let limits = Limits { collects_garbage, has_os_clock, ..LIMITS };
+    let limits = Limits { collects_garbage, has_os_clock, ..DEFAULT_LIMITS };
     with_interpreter(limits, |interpreter| interpreter.run(invocation, host))
 }
 

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use crate::binding::{
-    ExitStatus, Heap, LuaString, NativeResult, ResultCount, Status, Table, Value, meter,
+    ExitStatus, Heap, LuaString, NativeResult, NativeStatus, ResultCount, Table, Value, meter,
 };
 use crate::number;
 
@@ -32,7 +32,7 @@ pub(crate) enum Error {
     /// A Lua error message, to which the caller's source position is added.
     Message(String),
     /// An invalid argument: its zero-based index and the message.
-    Argument(usize, String),
+    BadArgument(usize, String),
     /// A Redis error reply, starting with its error code.
     Redis(String),
     /// The value that [`Meter::throw`] has pushed is raised as it is.
@@ -214,20 +214,24 @@ impl<'v> Meter<'v> {
     #[inline]
     pub(crate) fn finish_call(&self, result: Result) -> NativeResult {
         let (status, count) = match result {
-            Ok(returned) => (Status::Returned(returned), returned.0),
+            Ok(returned) => (NativeStatus::Returned(returned), returned.0),
             Err(fault) => (self.push_error(fault), 1),
         };
         let (work, memory_used) = self.pending_charges.take();
         NativeResult { work_used: work + 10 * count, memory_used, status }
     }
 
-    fn push_error(&self, fault: Error) -> Status {
+    fn push_error(&self, fault: Error) -> NativeStatus {
         let (status, value) = match fault {
-            Error::Message(text) => (Status::Message, self.new_string(text)),
-            Error::Argument(index, text) => (Status::Argument(index), self.new_string(text)),
-            Error::Redis(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
-            Error::Thrown => return Status::Thrown,
-            Error::LimitReached(_) | Error::ReplyTooLong(_) => (Status::Thrown, Ok(Value::Nil)),
+            Error::Message(text) => (NativeStatus::Message, self.new_string(text)),
+            Error::BadArgument(index, text) => {
+                (NativeStatus::Argument(index), self.new_string(text))
+            }
+            Error::Redis(text) => (NativeStatus::Thrown, self.error_reply(text.as_bytes())),
+            Error::Thrown => return NativeStatus::Thrown,
+            Error::LimitReached(_) | Error::ReplyTooLong(_) => {
+                (NativeStatus::Thrown, Ok(Value::Nil))
+            }
         };
         self.heap.push(value.unwrap_or_default());
         status
@@ -293,13 +297,13 @@ impl<'a> Arguments<'a> {
 
     fn type_error(self, index: usize, kind: &str) -> Error {
         let found = self.values.get(index).map_or("no value", |value| value.type_name());
-        Error::Argument(index, format!("{kind} expected, got {found}"))
+        Error::BadArgument(index, format!("{kind} expected, got {found}"))
     }
 }
 
-/// Fails with a bad-argument error for `index` unless `holds` is true.
-pub(crate) fn check_argument(holds: bool, index: usize, message: &str) -> Result<()> {
-    if holds { Ok(()) } else { Err(Error::Argument(index, message.into())) }
+/// Fails with a bad-argument error for `index` unless `is_valid` is true.
+pub(crate) fn check_argument(is_valid: bool, index: usize, message: &str) -> Result<()> {
+    if is_valid { Ok(()) } else { Err(Error::BadArgument(index, message.into())) }
 }
 
 pub(crate) fn until_nul(bytes: &[u8]) -> &[u8] {

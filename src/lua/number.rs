@@ -96,11 +96,11 @@ pub(crate) fn format_for_reply(number: f64) -> String {
     if number.is_nan() { "nan".into() } else { float::text(number) }
 }
 
-/// Formats `number` as Lua does, and passes the text to `look`.
-pub(crate) fn with_formatted<T>(number: f64, look: impl FnOnce(&[u8]) -> T) -> T {
+/// Formats `number` as Lua does, and passes the text to `visit`.
+pub(crate) fn with_formatted<T>(number: f64, visit: impl FnOnce(&[u8]) -> T) -> T {
     match format_small_integer(number) {
-        Some(digits) => look(digits.as_slice()),
-        None => look(format_general(number, SIGNIFICANT_DIGITS).as_bytes()),
+        Some(digits) => visit(digits.as_slice()),
+        None => visit(format_general(number, SIGNIFICANT_DIGITS).as_bytes()),
     }
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn format_keeping_zeros(number: f64, precision: usize) -> String {
     }
 }
 
-/// C's `%.{decimals}e`, and the exponent.
+/// Formats a number like C's `%.{decimals}e`, and also returns the exponent.
 pub(crate) fn format_scientific(number: f64, decimals: usize) -> (String, isize) {
     let text = format!("{number:.decimals$e}");
     let Some((mantissa, exponent)) = text.split_once('e') else { return (text, 0) };
@@ -143,12 +143,12 @@ pub(crate) fn format_scientific(number: f64, decimals: usize) -> (String, isize)
     (format!("{mantissa}e{exponent:+03}"), exponent)
 }
 
-/// Returns the work of printing a number with up to 17 digits.
+/// Returns the metered cost of formatting a number with up to 17 digits.
 pub(crate) fn format_cost(number: f64) -> usize {
     if is_small_integer(number) { 15 } else { 200 }
 }
 
-/// Returns the work of reading a numeral of `size` bytes. Long ones can need arbitrary precision.
+/// Returns the metered cost of parsing a numeral of `size` bytes. Long numerals may need arbitrary precision.
 pub(crate) const fn parse_cost(size: usize) -> usize {
     size + if size > 20 { 2000 } else { 12 }
 }

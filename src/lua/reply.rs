@@ -54,7 +54,7 @@ impl<'a> Encoder<'a> {
                 let text = text.bytes();
                 self.check_size(text.len())?.writer().bulk(text);
             }
-            Value::Boolean(truth) if self.is_resp3 => self.writer().boolean(truth),
+            Value::Boolean(flag) if self.is_resp3 => self.writer().boolean(flag),
             Value::Boolean(true) => self.writer().integer(1),
             Value::Table(_) if depth == DEPTH_MAX => {
                 self.writer().error("ERR reached lua stack limit");
@@ -145,8 +145,8 @@ impl<'a, 'r> Decoder<'a, 'r> {
             Token::Integer(number) => Ok(number::integer_to_value(number)),
             Token::Simple(text) => meter.new_table_with("ok", meter.new_string(text)?),
             Token::Error(text) => meter.error_reply(text),
-            Token::Boolean(truth) if is_resp3 => Ok(Value::Boolean(truth)),
-            Token::Boolean(truth) => Ok(number::integer_to_value(truth.into())),
+            Token::Boolean(flag) if is_resp3 => Ok(Value::Boolean(flag)),
+            Token::Boolean(flag) => Ok(number::integer_to_value(flag.into())),
             Token::Double(text) | Token::BigNumber(text) if !is_resp3 => meter.new_string(text),
             Token::Double(text) => meter.new_table_with(
                 "double",

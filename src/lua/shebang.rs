@@ -118,6 +118,6 @@ fn line_end(source: &[u8]) -> Option<usize> {
 }
 
 fn unquote(word: &str) -> &str {
-    let between = |quote| word.strip_prefix(quote)?.strip_suffix(quote);
-    between('"').or_else(|| between('\'')).unwrap_or(word)
+    let strip = |quote| word.strip_prefix(quote)?.strip_suffix(quote);
+    strip('"').or_else(|| strip('\'')).unwrap_or(word)
 }

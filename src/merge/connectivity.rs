@@ -30,7 +30,7 @@ impl<'a, F: Fn(NodeId) -> Option<&'a [NodeId]>> Connectivity<'a, F> {
         Some((self.missed_by)(node)?.iter().filter(is_reached).count())
     }
 
-    /// The voter to which `leader` should hand its lane, among those that `may_lead`.
+    /// Returns a better-connected voter that should take over from `leader`, among those that `may_lead` accepts.
     pub fn better_leader(
         &self,
         leader: NodeId,

@@ -13,9 +13,9 @@ use super::{Content, Entry, Point};
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     /// Whether the lane participates in the merge at the current position.
-    pub takes_part: bool,
+    pub is_active: bool,
     /// The last entry that was merged, or skipped before the lane became active.
-    pub point: Point,
+    pub last_merged: Point,
     /// The last entry known here to be committed.
     last_index: Index,
     /// The timestamp of the last committed entry, or of the lane's merge position. Increases with every entry.
@@ -34,13 +34,13 @@ pub(super) struct Lane {
 pub(super) struct QueuedEntry {
     pub entry: Entry,
     /// The time at which the entry was queued.
-    pub since: WallTime,
+    pub queued_at: WallTime,
 }
 
 impl Lane {
     /// Creates an active lane that is merged up to `point` and has no later entries.
     pub(super) fn from_point(point: Point) -> Self {
-        let mut lane = Self { takes_part: true, ..Self::default() };
+        let mut lane = Self { is_active: true, ..Self::default() };
         lane.advance_to(point);
         lane
     }
@@ -102,7 +102,7 @@ impl Lane {
         (self.last_index, self.committed_stamp) = (index, timestamp);
         self.record_append(timestamp);
         let cost = entry.cost();
-        self.queue.push_back(QueuedEntry { entry, since: now });
+        self.queue.push_back(QueuedEntry { entry, queued_at: now });
         cost
     }
 
@@ -113,7 +113,7 @@ impl Lane {
     /// Removes the lane's next entry and marks it as merged.
     pub(super) fn pop(&mut self) -> Option<QueuedEntry> {
         let waiting = self.queue.pop_front()?;
-        self.point.advance(&waiting.entry);
+        self.last_merged.advance(&waiting.entry);
         Some(waiting)
     }
 
@@ -127,7 +127,7 @@ impl Lane {
             let idle = matches!(entry.content, Content::Nothing | Content::Configuration(_));
             assert!(idle, "{entry:?} came before its lane did, at {since:?}");
         }
-        self.takes_part = true;
+        self.is_active = true;
     }
 
     /// Advances the lane to `point`, which must not precede its current position.
@@ -136,7 +136,7 @@ impl Lane {
         self.last_index = self.last_index.max(point.index);
         self.committed_stamp = self.committed_stamp.max(point.timestamp);
         self.record_append(point.timestamp);
-        (self.point, self.takes_part) = (point, true);
+        (self.last_merged, self.is_active) = (point, true);
     }
 
     /// Returns the committed, unmerged entries with timestamps up to `timestamp`.
@@ -155,11 +155,11 @@ impl Lane {
 
     /// Returns the timestamp of a committed entry. Returns 0 for entries before the last merged one.
     pub(super) fn timestamp_at(&self, index: Index) -> Option<WallTime> {
-        if index <= self.point.index {
-            let is_last = index == self.point.index;
-            return Some(if is_last { self.point.timestamp } else { WallTime(0) });
+        if index <= self.last_merged.index {
+            let is_last = index == self.last_merged.index;
+            return Some(if is_last { self.last_merged.timestamp } else { WallTime(0) });
         }
-        let behind = usize::try_from(index.0 - self.point.index.0).ok()?;
+        let behind = usize::try_from(index.0 - self.last_merged.index.0).ok()?;
         self.queue.get(behind - 1).map(|waiting| waiting.entry.timestamp)
     }
 }

@@ -62,7 +62,6 @@
 //! Source for the clock: Kulkarni and others, "Logical Physical Clocks and Consistent Snapshots in Globally
 //! Distributed Databases" (2014).
 
-mod answers;
 mod clock;
 mod connectivity;
 mod cut;
@@ -70,10 +69,10 @@ mod entry;
 mod lane;
 mod order;
 mod planted;
+mod requests;
 #[cfg(test)]
 mod tests;
 
-pub use answers::{LaneView, Refusal};
 pub use clock::HybridClock;
 #[doc(hidden)]
 pub use connectivity::Connectivity;
@@ -82,3 +81,4 @@ pub use entry::{Content, Entry, Merged};
 pub use order::{Merge, MergeConfig};
 #[doc(hidden)]
 pub use planted::PLANTED_BUGS;
+pub use requests::{LaneView, Refusal};

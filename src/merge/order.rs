@@ -102,7 +102,7 @@ impl Merge {
             return None;
         }
         let taken = self.lanes.get_mut(&id).and_then(Lane::pop);
-        let QueuedEntry { entry, since } = taken.expect("it is the first: looked at above");
+        let QueuedEntry { entry, queued_at } = taken.expect("it is the first: looked at above");
         self.merged_index = self.merged_index.next();
         self.backlog -= entry.cost();
         match entry.content {
@@ -112,7 +112,7 @@ impl Merge {
         }
         let index =
             if is_planted(PlantedBug::OncePerLane) { entry.index } else { self.merged_index };
-        let waited = Micros(now.0.saturating_sub(since.0));
+        let waited = Micros(now.0.saturating_sub(queued_at.0));
         Some(Merged { index, lane: id, entry, waited })
     }
 
@@ -149,7 +149,7 @@ impl Merge {
 
     /// Returns the lane's last merged entry, or `None` if the lane is not active.
     pub fn point(&self, lane: GroupId) -> Option<&Point> {
-        self.lanes.get(&lane).filter(|lane| lane.takes_part).map(|lane| &lane.point)
+        self.lanes.get(&lane).filter(|lane| lane.is_active).map(|lane| &lane.last_merged)
     }
 
     /// Returns the number of committed entries that wait to be merged.
@@ -159,13 +159,13 @@ impl Merge {
 
     /// Whether a lane participates in the merge. A removed lane's remaining entries are never merged.
     pub fn takes_part(&self, lane: GroupId) -> bool {
-        self.lanes.get(&lane).is_some_and(|lane| lane.takes_part)
+        self.lanes.get(&lane).is_some_and(|lane| lane.is_active)
     }
 
     /// Returns the current merge position, which covers exactly the entries that `take_merged` has returned.
     pub fn cut(&self) -> Cut {
         let point = |(id, lane): (GroupId, &Lane)| {
-            let mut point = lane.point.clone();
+            let mut point = lane.last_merged.clone();
             if id == self.newest_lane && is_planted(PlantedBug::CutOfSeveralMoments) {
                 point.index = lane.last_index();
             }
@@ -187,13 +187,13 @@ impl Merge {
             self.lanes.entry(id).or_default().advance_to(point);
         }
         (self.merged_index, self.newest_lane) = (index, newest);
-        self.count_backlog();
+        self.recompute_backlog();
         true
     }
 
     /// Returns the lanes that participate in the merge, ordered by id.
     pub(super) fn active_lanes(&self) -> impl Iterator<Item = (GroupId, &Lane)> {
-        self.lanes.iter().filter(|(_, lane)| lane.takes_part).map(|(&id, lane)| (id, lane))
+        self.lanes.iter().filter(|(_, lane)| lane.is_active).map(|(&id, lane)| (id, lane))
     }
 
     /// Returns a lane's state, creating it for a future lane. Returns `None` for a removed lane.
@@ -214,12 +214,12 @@ impl Merge {
     fn earliest_entry(&self) -> Option<(GroupId, &QueuedEntry)> {
         let heads = self.active_lanes().filter_map(|(id, lane)| Some((id, lane.peek()?)));
         heads.min_by_key(|(id, waiting)| {
-            let came = if is_planted(PlantedBug::TieBrokenByArrival) {
-                waiting.since
+            let arrived = if is_planted(PlantedBug::TieBrokenByArrival) {
+                waiting.queued_at
             } else {
                 WallTime(0)
             };
-            (waiting.entry.timestamp, came, *id)
+            (waiting.entry.timestamp, arrived, *id)
         })
     }
 
@@ -238,19 +238,19 @@ impl Merge {
         self.lanes.entry(id).or_default().activate(since);
         self.newest_lane = id;
         // Drop the inactive lanes with a lower id, because lanes can be added only in increasing id order.
-        self.lanes.retain(|other, lane| lane.takes_part || *other > id);
-        self.count_backlog();
+        self.lanes.retain(|other, lane| lane.is_active || *other > id);
+        self.recompute_backlog();
     }
 
     /// Removes a lane unless it is the last one, without which no lane could be added again.
     fn remove_lane(&mut self, id: GroupId) {
         if self.takes_part(id) && self.active_lanes().count() > 1 {
             self.lanes.remove(&id);
-            self.count_backlog();
+            self.recompute_backlog();
         }
     }
 
-    fn count_backlog(&mut self) {
+    fn recompute_backlog(&mut self) {
         self.backlog = self.lanes.values().map(Lane::queued_bytes).sum();
     }
 }

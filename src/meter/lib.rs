@@ -20,7 +20,7 @@ use std::cell::Cell;
 
 pub use task::{Progress, Task, pause, with_pause_hook};
 
-/// Bytes that are copied, compared or hashed in the time of one instruction.
+/// The number of bytes copied, compared or hashed per metered instruction.
 const BYTES_PER_INSTRUCTION: u64 = 16;
 
 /// The chunk size for processing long byte strings. A time slice may end between chunks.
@@ -34,17 +34,17 @@ pub struct MeterPolicy {
     pub elements_max: usize,
     /// The maximum total size of the elements that one command may process.
     pub bytes_max: usize,
-    /// Whether a [`surcharge`] counts against the call's limit.
-    pub counts_surcharges: bool,
+    /// Whether a [`charge_newer_cost`] counts against the call's limit.
+    pub counts_newer_costs: bool,
 }
 
 impl MeterPolicy {
     /// The policy for work that must never be rejected.
     pub const UNLIMITED: Self =
-        Self { elements_max: usize::MAX, bytes_max: usize::MAX, counts_surcharges: false };
+        Self { elements_max: usize::MAX, bytes_max: usize::MAX, counts_newer_costs: false };
 }
 
-struct Meter {
+struct WorkMeter {
     /// The total instructions counted on this thread so far. Never decreases.
     total_work: Cell<u64>,
     /// The value of `total_work` at which the current time slice ends.
@@ -59,8 +59,8 @@ struct Meter {
 }
 
 thread_local! {
-    static METER: Meter = const {
-        Meter {
+    static METER: WorkMeter = const {
+        WorkMeter {
             total_work: Cell::new(0),
             work_at_slice_end: Cell::new(u64::MAX),
             work_at_call_start: Cell::new(0),
@@ -95,8 +95,8 @@ pub fn begin_call(work_max: u64) {
 
 /// Sets the metering policy of the current call.
 #[inline]
-pub fn set_policy(terms: &'static MeterPolicy) {
-    METER.with(|meter| meter.policy.set(terms));
+pub fn set_policy(policy: &'static MeterPolicy) {
+    METER.with(|meter| meter.policy.set(policy));
 }
 
 /// Returns the metering policy of the current call.
@@ -162,8 +162,8 @@ pub fn charge_bytes(work: u64, bytes: usize) {
 
 /// Charges work that was free in older cluster versions. Under their policy it counts only towards the time slice.
 #[inline]
-pub fn surcharge(work: u64) {
-    if policy().counts_surcharges { charge(work) } else { tick(work) }
+pub fn charge_newer_cost(work: u64) {
+    if policy().counts_newer_costs { charge(work) } else { tick(work) }
 }
 
 /// Counts `work` towards the time slice, but not against the call's limit.

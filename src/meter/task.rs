@@ -14,7 +14,7 @@ const STACK_BYTES: usize = 4 << 20;
 const SPARE_STACKS_MAX: usize = 32;
 
 scoped_thread_local!(
-    /// Suspends the running task.
+    /// The function that suspends the task running on this thread.
     static PAUSE: for<'a> &'a (dyn Fn() + 'a)
 );
 
@@ -125,14 +125,15 @@ pub fn pause() {
 }
 
 fn suspend(yielder: &Yielder<(), u64>) {
-    let (used, terms, work_max) = (used(), policy(), METER.with(|meter| meter.work_max.get()));
+    let (used, saved_policy, work_max) =
+        (used(), policy(), METER.with(|meter| meter.work_max.get()));
     let unpacked = unpacked_bytes();
     // Unpacked bytes are reported as work: they cost few instructions, but use memory like a long call.
     yielder.suspend(used.saturating_add(unpacked as u64));
     METER.with(|meter| {
         meter.work_at_call_start.set(meter.total_work.get() - used);
         meter.work_max.set(work_max);
-        meter.policy.set(terms);
+        meter.policy.set(saved_policy);
         meter.unpacked_bytes.set(unpacked);
     });
 }

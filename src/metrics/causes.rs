@@ -78,17 +78,18 @@ pub fn group_by_cause(problems: &mut [Problem]) -> Vec<Problem> {
 
 impl RootCause {
     fn apply(&self, problems: &mut [Problem]) {
-        let mut own = problems.iter().filter(|it| it.cause == self.cause).peekable();
-        let Some(&first) = own.peek() else { return };
+        let mut caused = problems.iter().filter(|it| it.cause == self.cause).peekable();
+        let Some(&first) = caused.peek() else { return };
         // Problems on nodes that the cause does not name are reported separately.
         let nodes: Vec<NodeId> = match extract_node_ids(&first.subject).next() {
-            Some(_) => own.flat_map(|it| extract_node_ids(&it.subject)).collect(),
-            None => own.flat_map(|it| extract_node_ids(&it.message)).collect(),
+            Some(_) => caused.flat_map(|it| extract_node_ids(&it.subject)).collect(),
+            None => caused.flat_map(|it| extract_node_ids(&it.message)).collect(),
         };
         for problem in problems.iter_mut().filter(|it| it.cause == it.rule) {
             let rule = problem.rule.as_str();
-            let is_there = extract_node_ids(&problem.subject).any(|node| nodes.contains(&node));
-            if self.global_effects.contains(&rule) || is_there && self.local_effects.contains(&rule)
+            let is_affected = extract_node_ids(&problem.subject).any(|node| nodes.contains(&node));
+            if self.global_effects.contains(&rule)
+                || is_affected && self.local_effects.contains(&rule)
             {
                 self.cause.clone_into(&mut problem.cause);
             }
@@ -98,9 +99,9 @@ impl RootCause {
 
 fn summarize_cause(cause: &str, problems: &[Problem]) -> Problem {
     let all = || problems.iter().filter(|it| it.cause == cause);
-    let of_rule =
+    let merge_rule =
         |rule: &str| merge_problems(&all().filter(|it| it.rule == rule).collect::<Vec<_>>());
-    let mut summary = of_rule(cause);
+    let mut summary = merge_rule(cause);
     // The summary shows only the first message, so append any down nodes that it omits.
     let shown: Vec<_> = extract_node_ids(&summary.message).collect();
     let down = all().filter(|it| it.rule == rules::NODE_DOWN.name && it.rule != cause);
@@ -111,7 +112,7 @@ fn summarize_cause(cause: &str, problems: &[Problem]) -> Problem {
     }
     let worst = all().min_by_key(|it| Reverse(it.severity));
     if let Some(worst) = worst.filter(|it| it.severity > summary.severity) {
-        summary.message = format!("{}; {}", summary.message, of_rule(&worst.rule).message);
+        summary.message = format!("{}; {}", summary.message, merge_rule(&worst.rule).message);
         summary.severity = worst.severity;
     }
     summary
@@ -149,7 +150,7 @@ mod tests {
     fn summary_lines(problems: &[(&str, &str, &str)]) -> Vec<String> {
         let problem = |&(name, subject, message): &(&str, &str, &str)| {
             let rule = rules::all_rules().find(|rule| rule.name == name).expect("a rule");
-            rule.problem(NodeId(1), subject, message)
+            rule.new_problem(NodeId(1), subject, message)
         };
         let summaries = group_by_cause(&mut problems.iter().map(problem).collect::<Vec<_>>());
         summaries.iter().map(|it| format!("{}: {}", it.severity.name(), it.message)).collect()

@@ -59,7 +59,7 @@ impl CommandStats {
     }
 
     /// Returns the number of commands, excluding redirects, so that searching for a leader does not count as throughput.
-    pub(crate) fn count(&self) -> u64 {
+    pub(crate) fn command_count(&self) -> u64 {
         let counts =
             self.outcomes.iter().filter(|((.., it), _)| !RETRY_OUTCOMES.contains(&it.as_str()));
         let redirects = REDIRECTS.iter().filter_map(|code| self.redis_errors.get(*code));

@@ -12,13 +12,13 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::report::CoreReport;
 use crate::rules::{self, Severity};
-use crate::sample::{Sample, SampleSpan, Volume};
-use crate::usage::{GroupSlotUsage, Usage};
+use crate::sample::{DiskSpace, Sample, SampleSpan};
+use crate::usage::{GroupSlotUsage, KeyspaceUsage};
 
 /// A node's state, problems and recent history. Times are Unix milliseconds by its own clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Digest {
+pub struct HealthDigest {
     pub(crate) at_ms: u64,
     pub(crate) load: NodeStats,
     /// The groups that the node leads.
@@ -26,7 +26,7 @@ pub struct Digest {
     /// The node's replicas that know no leader, with their key counts.
     pub(crate) leaderless: Vec<(GroupId, u64)>,
     /// The data sizes and command rates of the groups that the node leads.
-    pub(crate) usage: Usage,
+    pub(crate) usage: KeyspaceUsage,
     /// The slots still migrating into or out of the groups that the node leads.
     pub(crate) in_transit: Vec<SlotRange>,
     /// The shard master's latest forecast for spreading the slots over more groups.
@@ -37,7 +37,7 @@ pub struct Digest {
     /// The total number of problems for each rule that has any.
     pub(crate) problem_counts: BTreeMap<String, usize>,
     /// Recent rates with their timestamps, oldest first.
-    pub(crate) history: Vec<(u64, Rates)>,
+    pub(crate) history: Vec<(u64, RatePoint)>,
     pub(crate) events: Vec<Event>,
 }
 
@@ -46,7 +46,7 @@ pub struct Digest {
 pub(crate) struct NodeStats {
     pub version: String,
     pub uptime_s: u64,
-    pub volume: Option<Volume>,
+    pub volume: Option<DiskSpace>,
     pub cores: Vec<CoreLoad>,
     /// Cross-group transaction statistics; `None` until the node has taken part in one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,11 +113,11 @@ pub(crate) struct LeaderReport {
     pub learners: Vec<NodeId>,
 }
 
-/// Commands and errors per second; the median and the 99th percentile of command durations, and the 99th percentile of
-/// log writes, in µs or zero; the busiest core's load in percent. An array keeps the history compact.
-pub(crate) type Rates = [u64; 6];
+/// One history point, as an array for compactness: commands per second, errors per second, median and p99 command
+/// latency, p99 log write latency (all in µs, or zero), and the busiest core's load in percent.
+pub(crate) type RatePoint = [u64; 6];
 
-/// The number of leading [`Rates`] elements that are summed across nodes. The rest use the maximum.
+/// The number of leading [`RatePoint`] elements that are summed across nodes. The rest use the maximum.
 pub(crate) const SUMMED_RATE_COUNT: usize = 2;
 
 /// A health rule violation that has outlasted the rule's grace period.
@@ -152,7 +152,7 @@ pub(crate) struct Event {
     pub text: String,
 }
 
-impl Digest {
+impl HealthDigest {
     /// Encodes the digest as JSON for other nodes.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a digest is plain data")
@@ -169,7 +169,7 @@ impl Digest {
     pub(crate) fn from_span(
         span: &SampleSpan<'_>,
         redis_listeners: &[RedisListener],
-        usage: Usage,
+        usage: KeyspaceUsage,
     ) -> Self {
         let report = &span.to.report;
         let core = |core: &CoreReport| CoreLoad {
@@ -220,7 +220,7 @@ impl CrossGroupLoad {
             conflicts: conflicts(span.to),
             transactions_per_s: span.per_second(span.increase(transactions)),
             conflicts_per_s: span.per_second(span.increase(conflicts)),
-            held_slots: span.to.report.sum(|core| core.meters.txn_stats.held_slots),
+            held_slots: span.to.report.sum(|core| core.meters.txn_stats.prepared_slots),
             oldest_hold_ms: ages.max().unwrap_or(0),
         };
         (load != Self::default()).then_some(load)
@@ -228,7 +228,10 @@ impl CrossGroupLoad {
 }
 
 impl LeaderReport {
-    fn from_status((members, replica): (&GroupMembers, &GroupStatus), usage: &Usage) -> Self {
+    fn from_status(
+        (members, replica): (&GroupMembers, &GroupStatus),
+        usage: &KeyspaceUsage,
+    ) -> Self {
         let GroupMembers { group, leader, term, commit_index, .. } = *members;
         let GroupStatus { keys, sessions, .. } = *replica;
         let (bytes, commands_per_s) =
@@ -250,11 +253,11 @@ impl LeaderReport {
     }
 }
 
-pub(crate) fn rates_of(span: &SampleSpan<'_>) -> Rates {
+pub(crate) fn rates_of(span: &SampleSpan<'_>) -> RatePoint {
     let (durations, micros) =
         (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
     [
-        span.per_second(span.increase(|it| it.command_stats.count())),
+        span.per_second(span.increase(|it| it.command_stats.command_count())),
         span.per_second(span.increase(|it| it.command_stats.error_count())),
         micros(durations.percentile(50)),
         micros(durations.percentile(99)),

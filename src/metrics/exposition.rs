@@ -8,8 +8,8 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-use crate::digest::Digest;
-use crate::families::{METRIC_SECTIONS, MetricFamily, MetricSource, Series, Value};
+use crate::digest::HealthDigest;
+use crate::families::{METRIC_SECTIONS, MetricFamily, MetricSource, MetricValue, Series};
 use crate::rules::{self, Rule};
 use crate::sample::Sample;
 
@@ -19,7 +19,7 @@ pub struct Scrape {
     /// The node's sample. `None` if a core did not respond, in which case only health metrics are exported.
     pub sample: Option<Sample>,
     /// The result of the health rules.
-    pub digest: Arc<Digest>,
+    pub digest: Arc<HealthDigest>,
     /// Whether to include series per group, of which there may be thousands.
     pub with_groups: bool,
 }
@@ -89,7 +89,7 @@ impl Collector for Scrape {
             METRIC_SECTIONS.iter().flat_map(|(_, it)| *it)
         {
             let series = self.series(source);
-            if series.iter().all(|(_, value)| matches!(value, Value::Absent)) {
+            if series.iter().all(|(_, value)| matches!(value, MetricValue::Absent)) {
                 continue;
             }
             let mut family = encoder.encode_descriptor(name, help, None, *kind)?;
@@ -106,21 +106,25 @@ impl Collector for Scrape {
     }
 }
 
-fn encode_value(encoder: &mut MetricEncoder<'_>, kind: MetricType, value: &Value) -> fmt::Result {
+fn encode_value(
+    encoder: &mut MetricEncoder<'_>,
+    kind: MetricType,
+    value: &MetricValue,
+) -> fmt::Result {
     match (value, kind) {
-        (Value::Absent, _) => Ok(()),
-        (Value::Integer(count), MetricType::Counter) => {
+        (MetricValue::Absent, _) => Ok(()),
+        (MetricValue::Integer(count), MetricType::Counter) => {
             encoder.encode_counter::<NoLabelSet, _, u64>(count, None)
         }
-        (Value::Micros(micros), MetricType::Counter) => {
+        (MetricValue::Micros(micros), MetricType::Counter) => {
             encoder.encode_counter::<NoLabelSet, _, u64>(&micros_to_seconds(*micros), None)
         }
-        // The library fails on a gauge above the largest `i64`, which an unlimited setting may be.
-        (Value::Integer(count), _) => {
+        // Clamp the gauge: an unlimited setting may exceed `i64::MAX`, which the Prometheus library rejects.
+        (MetricValue::Integer(count), _) => {
             encoder.encode_gauge(&i64::try_from(*count).unwrap_or(i64::MAX))
         }
-        (Value::Micros(micros), _) => encoder.encode_gauge(&micros_to_seconds(*micros)),
-        (Value::Durations(durations), _) => {
+        (MetricValue::Micros(micros), _) => encoder.encode_gauge(&micros_to_seconds(*micros)),
+        (MetricValue::Durations(durations), _) => {
             let buckets = durations.buckets().map(|(end, count)| {
                 (end.map_or(f64::INFINITY, |end| micros_to_seconds(end.0.cast_signed())), count)
             });

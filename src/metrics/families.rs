@@ -21,23 +21,23 @@ pub(crate) struct MetricFamily {
 
 /// A metric's scope (one series per node, core, peer, …) and the function that reads its value.
 pub(crate) enum MetricSource {
-    Node(fn(&Sample) -> Value),
+    Node(fn(&Sample) -> MetricValue),
     /// One series: the sum over all cores.
     Sum(fn(&CoreReport) -> u64),
     /// One series: the sum over the groups that this node leads, so that summing nodes gives the cluster total.
     LeaderSum(fn(&GroupStatus) -> u64),
-    Core(fn(&CoreReport) -> Value),
-    Peer(fn(&PeerReport) -> Value),
-    Replica(fn(&GroupStatus) -> Value),
-    Member(fn(&MemberProgress) -> Value),
+    Core(fn(&CoreReport) -> MetricValue),
+    Peer(fn(&PeerReport) -> MetricValue),
+    Replica(fn(&GroupStatus) -> MetricValue),
+    Member(fn(&MemberProgress) -> MetricValue),
     Labelled(&'static [&'static str], fn(&Sample) -> Vec<Series>),
     Health,
 }
 
 /// One time series: its label values and its metric value.
-pub(crate) type Series = (Vec<String>, Value);
+pub(crate) type Series = (Vec<String>, MetricValue);
 
-pub(crate) enum Value {
+pub(crate) enum MetricValue {
     Absent,
     Integer(u64),
     /// A duration in microseconds, which is exported in seconds.
@@ -168,7 +168,7 @@ const COMMAND_METRICS: &[MetricFamily] = &[
     gauge(
         "sunstar_cross_group_held_slots",
         "Slots that keep the record of a prepared transaction, in the groups that this node leads",
-        Sum(|it| it.meters.txn_stats.held_slots),
+        Sum(|it| it.meters.txn_stats.prepared_slots),
     ),
     gauge(
         "sunstar_cross_group_oldest_hold_seconds",
@@ -476,13 +476,13 @@ const fn histogram(name: &'static str, help: &'static str, source: MetricSource)
 }
 
 fn forecast_series(sample: &Sample) -> Vec<Series> {
-    let figures = sample.report.keys.forecast.into_iter().flat_map(|it| it.named_percentages());
-    figures.map(|(name, percent)| (vec![name.to_owned()], u64::from(percent).into())).collect()
+    let percentages = sample.report.keys.forecast.into_iter().flat_map(|it| it.named_percentages());
+    percentages.map(|(name, percent)| (vec![name.to_owned()], u64::from(percent).into())).collect()
 }
 
 fn build_info(Sample { report, .. }: &Sample) -> Vec<Series> {
     let labels = vec![report.node.to_string(), report.cluster.clone(), report.version.to_owned()];
-    vec![(labels, Value::Integer(1))]
+    vec![(labels, MetricValue::Integer(1))]
 }
 
 fn outcome_series(sample: &Sample) -> Vec<Series> {
@@ -500,10 +500,10 @@ fn duration_series(sample: &Sample) -> Vec<Series> {
     series.collect()
 }
 
-fn oldest_prepare_age(sample: &Sample) -> Value {
+fn oldest_prepare_age(sample: &Sample) -> MetricValue {
     let oldest_ms =
         sample.report.cores.iter().map(|core| core.meters.txn_stats.oldest_hold_ms).max();
-    Value::Micros((oldest_ms.unwrap_or(0) * 1_000).cast_signed())
+    MetricValue::Micros((oldest_ms.unwrap_or(0) * 1_000).cast_signed())
 }
 
 fn redis_errors(sample: &Sample) -> Vec<Series> {
@@ -525,43 +525,43 @@ impl MetricSource {
     }
 }
 
-impl From<u64> for Value {
+impl From<u64> for MetricValue {
     fn from(value: u64) -> Self {
         Self::Integer(value)
     }
 }
 
-impl From<usize> for Value {
+impl From<usize> for MetricValue {
     fn from(value: usize) -> Self {
         Self::Integer(value as u64)
     }
 }
 
-impl From<bool> for Value {
+impl From<bool> for MetricValue {
     fn from(value: bool) -> Self {
         Self::Integer(value.into())
     }
 }
 
-impl From<Micros> for Value {
+impl From<Micros> for MetricValue {
     fn from(value: Micros) -> Self {
         Self::Micros(value.0.cast_signed())
     }
 }
 
-impl From<ClockOffset> for Value {
+impl From<ClockOffset> for MetricValue {
     fn from(value: ClockOffset) -> Self {
         Self::Micros(value.ahead_us)
     }
 }
 
-impl From<Histogram> for Value {
+impl From<Histogram> for MetricValue {
     fn from(value: Histogram) -> Self {
         Self::Durations(Box::new(value))
     }
 }
 
-impl<T: Into<Self>> From<Option<T>> for Value {
+impl<T: Into<Self>> From<Option<T>> for MetricValue {
     fn from(value: Option<T>) -> Self {
         value.map_or(Self::Absent, Into::into)
     }

@@ -43,16 +43,16 @@ impl KeysReport {
 pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
     let rate = |count| u32::try_from(span.per_second(count)).unwrap_or(u32::MAX);
     let core = |core| {
-        let of = |counter: fn(&CoreReport) -> u64| rate(span.core_increase(core, counter));
+        let rate_of = |counter: fn(&CoreReport) -> u64| rate(span.core_increase(core, counter));
         CoreLoad {
-            cpu: of(|it| it.meters.busy_time.0),
-            queued: of(|it| it.meters.run_queue_time.0),
-            commands: of(|it| it.status.commands + it.status.reads),
-            multi_slot: of(|it| it.meters.slot_locality.multi_slot_calls),
-            samples: of(|it| it.meters.slot_locality.samples),
-            repeats: of(|it| it.meters.slot_locality.same_slot_samples),
-            new_keys: of(|it| it.status.groups.iter().map(|group| group.keys).sum()),
-            new_bytes: of(|it| it.status.state_bytes),
+            cpu: rate_of(|it| it.meters.busy_time.0),
+            queued: rate_of(|it| it.meters.run_queue_time.0),
+            commands: rate_of(|it| it.status.commands + it.status.reads),
+            multi_slot: rate_of(|it| it.meters.slot_locality.multi_slot_calls),
+            samples: rate_of(|it| it.meters.slot_locality.samples),
+            repeats: rate_of(|it| it.meters.slot_locality.same_slot_samples),
+            new_keys: rate_of(|it| it.status.groups.iter().map(|group| group.keys).sum()),
+            new_bytes: rate_of(|it| it.status.state_bytes),
         }
     };
     let Sample { report, host, .. } = span.to;

@@ -13,7 +13,7 @@
 
 pub mod causes;
 mod commands;
-mod dials;
+mod dial_tracker;
 mod digest;
 mod exposition;
 mod families;
@@ -27,11 +27,11 @@ mod sample;
 mod supervision;
 #[cfg(test)]
 mod tests;
-mod unserved;
+mod unserved_slots;
 mod usage;
 
-pub use dials::DialTracker;
-pub use digest::{Digest, Problem, RedisListener};
+pub use dial_tracker::DialTracker;
+pub use digest::{HealthDigest, Problem, RedisListener};
 pub use exposition::Scrape;
 pub use keys::KeysReport;
 pub use monitor::{Monitor, SAMPLE_INTERVAL};
@@ -40,10 +40,10 @@ pub use report::{
     CoreMetrics, CoreReport, NodeReport, PeerReport, REMOVED_MESSAGE, RejectedNode, SecurityReport,
 };
 pub use requests::{NativeCounts, RequestTracker};
-pub use sample::{HostStats, Sample, Volume};
+pub use sample::{DiskSpace, HostStats, Sample};
 pub use sunstar_base::histogram::Histogram;
 pub use supervision::{SupervisionReport, zone_loss_text};
-pub use usage::{GroupSlotUsage, TopKey, Usage};
+pub use usage::{GroupSlotUsage, KeyspaceUsage, TopKey};
 
 /// The status page: one HTML document that loads nothing but an [`Overview`].
 pub const STATUS_PAGE_HTML: &str = concat!(

@@ -7,7 +7,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
 use sunstar_placement::{NodeLoad, NodeState};
 
-use crate::digest::{Digest, Event, Problem, Rates, RedisListener, rates_of};
+use crate::digest::{Event, HealthDigest, Problem, RatePoint, RedisListener, rates_of};
 use crate::keys::node_load;
 use crate::rules::{self, Finding, Rule, RuleInput, Severity};
 use crate::sample::{Sample, SampleSpan};
@@ -26,7 +26,7 @@ const EVENTS_MAX: usize = 50;
 /// The maximum number of problems or groups listed individually, as thousands may be alike.
 pub(crate) const LISTED_ITEMS_MAX: usize = 8;
 
-/// The state from which a node's [`Digest`] is built. It uses monotonic time, so clock changes do not affect it.
+/// The state from which a node's [`HealthDigest`] is built. It uses monotonic time, so clock changes do not affect it.
 #[derive(Debug)]
 pub struct Monitor {
     node: NodeId,
@@ -37,9 +37,9 @@ pub struct Monitor {
     /// The current violations of each health rule, by subject.
     findings: BTreeMap<&'static str, BTreeMap<String, ActiveFinding>>,
     /// The health summary of the latest sample, without problems or history.
-    digest: Digest,
+    digest: HealthDigest,
     command_rates: CommandRates,
-    history: VecDeque<(u64, Rates)>,
+    history: VecDeque<(u64, RatePoint)>,
     events: VecDeque<Event>,
 }
 
@@ -78,13 +78,13 @@ impl Monitor {
 
     /// Records a sample, or `None` if a core did not respond, and returns the updated health summary. Call this every
     /// [`SAMPLE_INTERVAL`].
-    pub fn observe(&mut self, now: Time, wall: WallTime, sample: Option<Sample>) -> Digest {
+    pub fn observe(&mut self, now: Time, wall: WallTime, sample: Option<Sample>) -> HealthDigest {
         if let Some(sample) = sample {
             self.record_sample(now, wall, sample);
         } else {
             self.record(now, &rules::CORE_UNRESPONSIVE, vec![rules::stalled_core(self.node)]);
         }
-        let mut digest = Digest {
+        let mut digest = HealthDigest {
             at_ms: now.0 / 1_000,
             history: self.history.iter().copied().collect(),
             events: self.events.iter().cloned().collect(),
@@ -128,11 +128,11 @@ impl Monitor {
         self.record_changes(now, &last_interval);
         push_bounded(&mut self.history, (now.0 / 1_000, rates_of(&last_interval)), HISTORY_MAX);
         let usage = self.command_rates.update(&cores, last_interval.length);
-        self.digest = Digest::from_span(&last_interval, &self.redis_listeners, usage);
+        self.digest = HealthDigest::from_span(&last_interval, &self.redis_listeners, usage);
         let report = &sample.report;
-        let facts = RuleInput { node: self.node, report, wall_time, last_interval, last_minute };
+        let input = RuleInput { node: self.node, report, wall_time, last_interval, last_minute };
         for rule in rules::all_rules() {
-            self.record(now, rule, rule.apply(&facts));
+            self.record(now, rule, rule.apply(&input));
         }
     }
 
@@ -177,15 +177,15 @@ impl Monitor {
         self.findings.insert(rule.name, after);
     }
 
-    fn list_problems(&self, now: Time, rule: &Rule, digest: &mut Digest) {
+    fn list_problems(&self, now: Time, rule: &Rule, digest: &mut HealthDigest) {
         let open = self.findings.get(rule.name).into_iter().flatten();
-        let lasting = open.filter(|(_, it)| it.sample_count >= samples_needed(rule));
-        if let count @ 1.. = lasting.clone().count() {
+        let persistent = open.filter(|(_, it)| it.sample_count >= samples_needed(rule));
+        if let count @ 1.. = persistent.clone().count() {
             digest.problem_counts.insert(rule.name.to_owned(), count);
         }
-        digest.problems.extend(lasting.take(LISTED_ITEMS_MAX).map(|(subject, open)| Problem {
+        digest.problems.extend(persistent.take(LISTED_ITEMS_MAX).map(|(subject, open)| Problem {
             for_s: now.since(open.first_seen).0 / 1_000_000,
-            ..rule.problem(self.node, subject, &open.message)
+            ..rule.new_problem(self.node, subject, &open.message)
         }));
     }
 

@@ -10,14 +10,16 @@ use sunstar_base::{ClusterId, GroupId, NodeId, WallTime};
 use sunstar_placement::{GroupInfo, NodeInfo, PlanStatus, ShardMap, SlotRange};
 
 use crate::causes;
-use crate::digest::{Digest, Event, LeaderReport, NodeStats, Problem, Rates, SUMMED_RATE_COUNT};
+use crate::digest::{
+    Event, HealthDigest, LeaderReport, NodeStats, Problem, RatePoint, SUMMED_RATE_COUNT,
+};
 use crate::keys::KeysReport;
 use crate::monitor::{HISTORY_MAX, LISTED_ITEMS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
 use crate::rules::{self, Severity};
 use crate::supervision::SupervisionReport;
-use crate::unserved::{HealthReports, UnservedSlots};
-use crate::usage::Usage;
+use crate::unserved_slots::{HealthReports, UnservedSlots};
+use crate::usage::KeyspaceUsage;
 
 const EVENTS_MAX: usize = 100;
 const HISTORY_STEP_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
@@ -34,7 +36,7 @@ pub struct ClusterHealth {
     /// The collecting node's shard map.
     pub map: Arc<ShardMap>,
     /// The collecting node's own health summary.
-    pub own_digest: Arc<Digest>,
+    pub own_digest: Arc<HealthDigest>,
     /// The shard master's latest response to the collecting node's state report.
     pub plan_status: Option<Arc<PlanStatus>>,
     /// The other nodes, each with its latest encoded health summary.
@@ -66,7 +68,7 @@ pub struct Overview {
     in_transit: Vec<SlotRange>,
     unserved: Option<UnservedSlots>,
     /// Cluster-wide rates at regular intervals, oldest first; `None` where no node has a sample.
-    history: Vec<(u64, Option<Rates>)>,
+    history: Vec<(u64, Option<RatePoint>)>,
     /// Recent events of all nodes, newest first.
     events: Vec<Event>,
 }
@@ -82,7 +84,7 @@ struct NodeRow {
     away: bool,
     replaced: bool,
     load: Option<NodeStats>,
-    rates: Option<Rates>,
+    rates: Option<RatePoint>,
 }
 
 #[derive(Debug, Serialize)]
@@ -96,7 +98,7 @@ struct GroupRow {
 struct NodeSummary {
     is_up: bool,
     /// The node's last health summary. If the node is down, only its history and events are valid.
-    digest: Option<Digest>,
+    digest: Option<HealthDigest>,
 }
 
 type NodeSummaries = BTreeMap<NodeId, NodeSummary>;
@@ -107,7 +109,7 @@ impl ClusterHealth {
         let (parts, at_ms) = (self.decode_summaries(), self.wall_time.0 / 1_000);
         let (mut problems, abridged) = self.problems(&parts);
         let down: Vec<_> =
-            parts.iter().filter(|(_, part)| !part.is_up).map(|(&node, _)| node).collect();
+            parts.iter().filter(|(_, summary)| !summary.is_up).map(|(&node, _)| node).collect();
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster.0),
@@ -137,44 +139,50 @@ impl ClusterHealth {
     }
 
     /// Merges the nodes' data sizes and command rates. They include key names, so the overview omits them.
-    pub fn usage(&self) -> Usage {
-        let parts = self.decode_summaries();
-        let rows = self.group_rows(&parts);
+    pub fn usage(&self) -> KeyspaceUsage {
+        let summaries = self.decode_summaries();
+        let rows = self.group_rows(&summaries);
         let led = |node| {
-            let own =
+            let led_rows =
                 rows.iter().filter(|row| row.led.as_ref().is_some_and(|it| it.leader == node));
-            own.map(|row| row.group).collect()
+            led_rows.map(|row| row.group).collect()
         };
-        Usage::merged(
-            parts.iter().filter_map(|(&node, part)| Some((&part.live_digest()?.usage, led(node)))),
+        KeyspaceUsage::merged(
+            summaries
+                .iter()
+                .filter_map(|(&node, summary)| Some((&summary.live_digest()?.usage, led(node)))),
         )
     }
 
     fn decode_summaries(&self) -> NodeSummaries {
         let peers = self.peers.iter().map(|(peer, bytes)| {
-            let digest = bytes.as_ref().and_then(|it| serde_json::from_slice::<Digest>(it).ok());
+            let digest =
+                bytes.as_ref().and_then(|it| serde_json::from_slice::<HealthDigest>(it).ok());
             let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
             let digest = digest.map(|it| it.shift_times(-ahead_ms));
             (peer.node, NodeSummary { is_up: peer.up, digest })
         });
-        let own = NodeSummary { is_up: true, digest: Some(Digest::clone(&self.own_digest)) };
-        peers.chain([(self.node, own)]).collect()
+        let own_summary =
+            NodeSummary { is_up: true, digest: Some(HealthDigest::clone(&self.own_digest)) };
+        peers.chain([(self.node, own_summary)]).collect()
     }
 
-    fn problems(&self, parts: &NodeSummaries) -> (Vec<Problem>, Vec<String>) {
-        let mute = parts.iter().filter(|(_, part)| part.is_up && part.digest.is_none());
-        let mute = mute.map(|(&node, _)| rules::missing_report_problem(self.node, node));
+    fn problems(&self, summaries: &NodeSummaries) -> (Vec<Problem>, Vec<String>) {
+        let unreported =
+            summaries.iter().filter(|(_, summary)| summary.is_up && summary.digest.is_none());
+        let unreported =
+            unreported.map(|(&node, _)| rules::missing_report_problem(self.node, node));
         let listeners = self.map.nodes.iter().filter_map(|it| {
-            Some((it.id, parts.get(&it.id)?.live_digest()?.load.redis_listeners.as_deref()?))
+            Some((it.id, summaries.get(&it.id)?.live_digest()?.load.redis_listeners.as_deref()?))
         });
         let modes = rules::check_redis_modes(self.node, listeners);
         // Ignore problems about removed nodes, which a stale summary may still contain.
         let members: BTreeSet<_> = self.map.nodes.iter().map(|it| it.id.to_string()).collect();
-        let holds =
+        let is_relevant =
             |it: &&Problem| members.contains(&it.subject) || !rules::is_about_peer(&it.rule);
-        let reported = live_digests(parts).flat_map(|it| &it.problems).filter(holds);
+        let reported = live_digests(summaries).flat_map(|it| &it.problems).filter(is_relevant);
         let mut by_rule: BTreeMap<String, BTreeMap<String, Problem>> = BTreeMap::new();
-        for problem in reported.cloned().chain(mute).chain(modes) {
+        for problem in reported.cloned().chain(unreported).chain(modes) {
             let subjects = by_rule.entry(problem.rule.clone()).or_default();
             if let Some(known) = subjects.get_mut(&problem.subject) {
                 known.for_s = known.for_s.max(problem.for_s);
@@ -183,11 +191,12 @@ impl ClusterHealth {
                 subjects.insert(problem.subject.clone(), problem);
             }
         }
-        let (mut problems, mut abridged) = (Vec::new(), Vec::new());
+        let (mut problems, mut truncated) = (Vec::new(), Vec::new());
         for (rule, subjects) in by_rule {
-            let counts = live_digests(parts).filter_map(|it| it.problem_counts.get(&rule).copied());
+            let counts =
+                live_digests(summaries).filter_map(|it| it.problem_counts.get(&rule).copied());
             if counts.fold(subjects.len(), usize::max) > LISTED_ITEMS_MAX {
-                abridged.push(rule);
+                truncated.push(rule);
             }
             problems.extend(subjects.into_values().take(LISTED_ITEMS_MAX));
         }
@@ -195,29 +204,30 @@ impl ClusterHealth {
         let position =
             |problem: &Problem| rules::all_rules().position(|it| it.name == problem.rule);
         problems.cold_sort_by_key(|problem| (Reverse(problem.severity), position(problem)));
-        (problems, abridged)
+        (problems, truncated)
     }
 
     fn unserved_slots(
         &self,
-        parts: &NodeSummaries,
+        summaries: &NodeSummaries,
         down_nodes: &[NodeId],
     ) -> Option<UnservedSlots> {
-        let outdated = parts.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
-        let (digests, stale_digests) = (live_digests(parts).collect(), outdated.collect());
+        let outdated =
+            summaries.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
+        let (digests, stale_digests) = (live_digests(summaries).collect(), outdated.collect());
         let reports = HealthReports { down_nodes, digests, stale_digests };
         UnservedSlots::find(&self.map, &reports)
     }
 
-    fn node_row(&self, info: &NodeInfo, part: Option<&NodeSummary>) -> NodeRow {
+    fn node_row(&self, info: &NodeInfo, summary: Option<&NodeSummary>) -> NodeRow {
         let (digest, policy) = (
-            part.and_then(NodeSummary::live_digest),
+            summary.and_then(NodeSummary::live_digest),
             self.plan_status.as_ref().map(|it| &it.policy),
         );
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
-            up: part.map(|part| part.is_up),
+            up: summary.map(|summary| summary.is_up),
             draining: self.map.draining.contains(&info.id),
             zone: policy.and_then(|it| it.zones.get(&info.id).cloned()),
             away: policy.is_some_and(|it| it.away.contains(&info.id)),
@@ -227,9 +237,10 @@ impl ClusterHealth {
         }
     }
 
-    fn group_rows(&self, parts: &NodeSummaries) -> Vec<GroupRow> {
+    fn group_rows(&self, summaries: &NodeSummaries) -> Vec<GroupRow> {
         // Summaries differ in age, so two nodes may claim to lead a group. The higher term wins.
-        let mut claims: Vec<_> = live_digests(parts).flat_map(|digest| &digest.groups).collect();
+        let mut claims: Vec<_> =
+            live_digests(summaries).flat_map(|digest| &digest.groups).collect();
         claims.cold_sort_by_key(|claim| claim.term);
         let mut newest = BTreeMap::new();
         newest.extend(claims.into_iter().map(|claim| (claim.group, claim)));
@@ -246,12 +257,12 @@ impl ClusterHealth {
 }
 
 impl NodeSummary {
-    fn live_digest(&self) -> Option<&Digest> {
+    fn live_digest(&self) -> Option<&HealthDigest> {
         self.digest.as_ref().filter(|_| self.is_up)
     }
 
     /// Returns the rates of the interval that contains `at_ms`. A live node's latest rates also apply to later times.
-    fn rates_at(&self, at_ms: u64) -> Option<Rates> {
+    fn rates_at(&self, at_ms: u64) -> Option<RatePoint> {
         let history = &self.digest.as_ref()?.history;
         let point = match history.partition_point(|&(end_ms, _)| end_ms < at_ms) {
             0 => None,
@@ -261,14 +272,14 @@ impl NodeSummary {
     }
 }
 
-fn live_digests(parts: &NodeSummaries) -> impl Iterator<Item = &Digest> {
-    parts.values().filter_map(NodeSummary::live_digest)
+fn live_digests(summaries: &NodeSummaries) -> impl Iterator<Item = &HealthDigest> {
+    summaries.values().filter_map(NodeSummary::live_digest)
 }
 
 /// Merges the migrating slot ranges. Source and destination both report them, since either may lack a leader.
-fn migrating_slots(parts: &NodeSummaries) -> Vec<SlotRange> {
+fn migrating_slots(summaries: &NodeSummaries) -> Vec<SlotRange> {
     let mut ranges: Vec<_> =
-        live_digests(parts).flat_map(|it| it.in_transit.iter().copied()).collect();
+        live_digests(summaries).flat_map(|it| it.in_transit.iter().copied()).collect();
     ranges.cold_sort();
     ranges.dedup_by(|&mut (first, last, group), (_, end, owner)| {
         let joins = group == *owner && first <= end.saturating_add(1);
@@ -280,13 +291,13 @@ fn migrating_slots(parts: &NodeSummaries) -> Vec<SlotRange> {
     ranges
 }
 
-fn merge_rate_history(parts: &NodeSummaries, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
-    let merge = |a: Rates, b: Rates| {
+fn merge_rate_history(summaries: &NodeSummaries, now_ms: u64) -> Vec<(u64, Option<RatePoint>)> {
+    let merge = |a: RatePoint, b: RatePoint| {
         std::array::from_fn(|i| {
             if i < SUMMED_RATE_COUNT { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
         })
     };
-    let at = |at_ms| (at_ms, parts.values().filter_map(|it| it.rates_at(at_ms)).reduce(merge));
+    let at = |at_ms| (at_ms, summaries.values().filter_map(|it| it.rates_at(at_ms)).reduce(merge));
     // Skip the oldest two points: nodes sample at different times, so some have no data for them.
     let steps = (0..HISTORY_MAX as u64 - 2).rev();
     steps
@@ -295,10 +306,11 @@ fn merge_rate_history(parts: &NodeSummaries, now_ms: u64) -> Vec<(u64, Option<Ra
 }
 
 /// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.
-fn merge_events(parts: &NodeSummaries, outlook: Option<&PlanStatus>) -> Vec<Event> {
+fn merge_events(summaries: &NodeSummaries, plan_status: Option<&PlanStatus>) -> Vec<Event> {
     let step = |(at_ms, text)| Event { at_ms, text, ..Event::default() };
-    let steps: Vec<_> = outlook.into_iter().flat_map(|it| &it.steps).cloned().map(step).collect();
-    let digests = parts.values().filter_map(|part| part.digest.as_ref());
+    let steps: Vec<_> =
+        plan_status.into_iter().flat_map(|it| &it.steps).cloned().map(step).collect();
+    let digests = summaries.values().filter_map(|summary| summary.digest.as_ref());
     let mut events: Vec<_> = digests.flat_map(|digest| &digest.events).collect();
     events.cold_sort_by_key(|event| event.at_ms);
     // Truncate the node events first, so that they cannot displace the shard master's automatic actions.

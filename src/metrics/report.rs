@@ -221,8 +221,8 @@ impl NodeReport {
         self.peers.binary_search_by_key(&node, |it| it.node).ok().map(|at| &self.peers[at])
     }
 
-    pub(crate) fn sum(&self, figure: impl Fn(&CoreReport) -> u64) -> u64 {
-        self.cores.iter().map(figure).sum()
+    pub(crate) fn sum(&self, metric: impl Fn(&CoreReport) -> u64) -> u64 {
+        self.cores.iter().map(metric).sum()
     }
 
     /// Returns the lowest cluster version among this node's replicas. Only a group's first lane has a version.

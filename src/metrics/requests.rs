@@ -93,7 +93,7 @@ impl RequestTracker {
 impl NativeCounts {
     /// Iterates over `(command, outcome, count)` triples.
     pub(crate) fn outcomes(&self) -> impl Iterator<Item = (String, String, u64)> {
-        self.results.iter().map(|(&(command, fate), &count)| (command.name(), fate.name(), count))
+        self.results.iter().map(|(&(command, code), &count)| (command.name(), code.name(), count))
     }
 
     pub(crate) fn durations(&self) -> impl Iterator<Item = (String, &Histogram)> {
@@ -136,10 +136,10 @@ impl NativeCounts {
         }
     }
 
-    fn add_statuses(&mut self, (kind, status): (u8, u8), count: u64, took: Micros) {
+    fn add_statuses(&mut self, (kind, status): (u8, u8), count: u64, elapsed: Micros) {
         let command = Command::Operation(kind);
         *self.results.entry((command, ResultCode::Operation(status))).or_default() += count;
-        self.durations.entry(command).or_default().record(took, count);
+        self.durations.entry(command).or_default().record(elapsed, count);
     }
 }
 

@@ -35,14 +35,14 @@ pub struct HostStats {
     /// The limit on open files, if there is one.
     pub descriptors_max: Option<u64>,
     /// The space on the data directory's file system, if it could be queried.
-    pub disk_space: Option<Volume>,
+    pub disk_space: Option<DiskSpace>,
     /// The size of a log segment.
     pub segment_bytes: u64,
 }
 
 /// A file system's space, in bytes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Volume {
+pub struct DiskSpace {
     /// The total size in bytes.
     pub size: u64,
     /// The bytes available to unprivileged users.

@@ -3,12 +3,12 @@
 use serde::Serialize;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, WallTime};
 use sunstar_placement::{
-    BackupStatus, GroupUsage, META, Mismatch, NodeState, PlanStatus, Policy, ZoneExposure,
+    BackupStatus, GroupUsage, META, MemberMismatch, NodeState, PlanStatus, Policy, ZoneLossImpact,
     format_duration,
 };
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
-use crate::digest::Digest;
+use crate::digest::HealthDigest;
 use crate::report::NodeReport;
 use crate::rules::short_list;
 use crate::usage::GroupSlotUsage;
@@ -28,19 +28,19 @@ pub struct SupervisionReport {
 
 impl SupervisionReport {
     /// Formats the shard master's status. `exposures` (the effects of zone failures) must match the displayed map.
-    pub fn new(outlook: &PlanStatus, exposures: &[ZoneExposure], now: WallTime) -> Self {
-        let next = match (&outlook.next, outlook.policy.is_paused) {
+    pub fn new(plan_status: &PlanStatus, exposures: &[ZoneLossImpact], now: WallTime) -> Self {
+        let next = match (&plan_status.next, plan_status.policy.is_paused) {
             (Some(step), true) => format!("paused; next would be: {step}"),
             (Some(step), false) => format!("next: {step}"),
             (None, true) => "paused".to_owned(),
-            (None, false) if outlook.waits.is_empty() => "nothing is to be done".to_owned(),
+            (None, false) if plan_status.waits.is_empty() => "nothing is to be done".to_owned(),
             (None, false) => "no step is due".to_owned(),
         };
         Self {
-            policy: policy_text(&outlook.policy),
-            plan: [next].into_iter().chain(outlook.waits.iter().cloned()).collect(),
+            policy: policy_text(&plan_status.policy),
+            plan: [next].into_iter().chain(plan_status.waits.iter().cloned()).collect(),
             zones: exposures.iter().map(zone_loss_text).collect(),
-            backups: backups_text(&outlook.backups, now),
+            backups: backups_text(&plan_status.backups, now),
         }
     }
 }
@@ -60,15 +60,15 @@ fn policy_text(policy: &Policy) -> String {
     );
     let away: Vec<&NodeId> = policy.away.iter().collect();
     parts.extend((!away.is_empty()).then(|| format!("away: {}", short_list(&away))));
-    for (groups, what) in [(&policy.pinned, "pinned"), (&policy.handled, "placed by hand")] {
+    for (groups, label) in [(&policy.pinned, "pinned"), (&policy.handled, "placed by hand")] {
         let groups: Vec<&GroupId> = groups.iter().collect();
-        parts.extend((!groups.is_empty()).then(|| format!("{what}: {}", short_list(&groups))));
+        parts.extend((!groups.is_empty()).then(|| format!("{label}: {}", short_list(&groups))));
     }
     parts.join("; ")
 }
 
 /// Describes which groups the loss of a zone would make unavailable.
-pub fn zone_loss_text(ZoneExposure { zone, nodes, stops, slots }: &ZoneExposure) -> String {
+pub fn zone_loss_text(ZoneLossImpact { zone, nodes, stops, slots }: &ZoneLossImpact) -> String {
     let groups: Vec<_> = stops.iter().filter(|&&group| group != META).collect();
     let share = (slots * 100).div_ceil(SLOT_COUNT.into());
     let mut parts = Vec::from_iter(stops.contains(&META).then(|| "the shard master".to_owned()));
@@ -81,12 +81,12 @@ pub fn zone_loss_text(ZoneExposure { zone, nodes, stops, slots }: &ZoneExposure)
 
 fn backups_text(status: &BackupStatus, now: WallTime) -> String {
     let schedule = status.schedule.as_ref().map_or("no schedule".to_owned(), |it| {
-        let kept = match it.keep_s {
+        let retention = match it.keep_s {
             _ if it.keeps_all_backups() => "all".to_owned(),
             0 => format!("the newest {}", it.keep),
             seconds => format!("those of {}", format_duration(seconds.into())),
         };
-        format!("every {} to {}, keeping {kept}", format_duration(it.every_s.into()), it.to)
+        format!("every {} to {}, keeping {retention}", format_duration(it.every_s.into()), it.to)
     });
     match backup_age_s(status, now) {
         Some(seconds) => format!("{schedule}; the newest is {} old", format_duration(seconds)),
@@ -99,13 +99,13 @@ pub(crate) fn backup_age_s(status: &BackupStatus, now: WallTime) -> Option<u64> 
 }
 
 /// Builds the measured fields of a node's state report. The caller adds the configured fields.
-pub(crate) fn node_state(report: &NodeReport, digest: &Digest) -> NodeState {
+pub(crate) fn node_state(report: &NodeReport, digest: &HealthDigest) -> NodeState {
     let group = |(members, replica): (&GroupMembers, &GroupStatus)| {
         let slots = digest.usage.find_group(members.group);
-        let rests = replica.arriving + replica.leaving == 0 && slots.is_some();
+        let is_stable = replica.arriving + replica.leaving == 0 && slots.is_some();
         (members.group.lane() == 0).then(|| GroupUsage {
             group: members.group,
-            epoch: if rests { replica.epoch } else { 0 },
+            epoch: if is_stable { replica.epoch } else { 0 },
             reached: members.replicas.iter().filter(|it| it.up).map(|it| it.node).collect(),
             parts: slots.map(GroupSlotUsage::slot_ranges).unwrap_or_default(),
         })
@@ -118,7 +118,8 @@ pub(crate) fn node_state(report: &NodeReport, digest: &Digest) -> NodeState {
     let is_partial = |it: &&GroupStatus| {
         it.catching_up > 0 || it.doubt.is_some() || it.epoch == 0 && it.group != META
     };
-    let deviations = report.led_groups().filter_map(|(members, _)| member_drift(report, members));
+    let deviations =
+        report.led_groups().filter_map(|(members, _)| membership_mismatch(report, members));
     NodeState {
         partial: replicas().filter(is_partial).map(|it| it.group).collect(),
         program: report.version.to_owned(),
@@ -139,14 +140,14 @@ pub(crate) fn node_state(report: &NodeReport, digest: &Digest) -> NodeState {
 }
 
 /// Returns how a led group's members differ from the shard map, or from their nodes' current incarnations.
-fn member_drift(report: &NodeReport, members: &GroupMembers) -> Option<Mismatch> {
+fn membership_mismatch(report: &NodeReport, members: &GroupMembers) -> Option<MemberMismatch> {
     let GroupMembers { group, voters, learners, incarnations, .. } = members;
     let has_another =
         |node, named| report.peer(node).is_some_and(|it| it.up && it.incarnation != named);
     let uncounted = incarnations.iter().filter(|&(&node, &named)| has_another(node, named));
     let uncounted: Vec<NodeId> = uncounted.map(|(&node, _)| node).collect();
     let differs = report.map.group(*group)?.members != *voters || !uncounted.is_empty();
-    differs.then(|| Mismatch {
+    differs.then(|| MemberMismatch {
         group: *group,
         voters: voters.clone(),
         learners: learners.clone(),

@@ -23,7 +23,7 @@ const MOVING_AVERAGE_SPAN: u64 = 4;
 /// add fields, but never change the type of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Usage {
+pub struct KeyspaceUsage {
     /// The usage of each group, ascending by ID.
     pub groups: Vec<GroupSlotUsage>,
     /// The rates of reads that one node serves as a follower. Merging adds them to `groups`.
@@ -69,7 +69,7 @@ pub(crate) struct CommandRates {
 
 impl CommandRates {
     /// Updates the averages with all cores' counts for an interval of `length`, and returns the usage.
-    pub(crate) fn update(&mut self, cores: &[CoreUsage], length: Micros) -> Usage {
+    pub(crate) fn update(&mut self, cores: &[CoreUsage], length: Micros) -> KeyspaceUsage {
         let share =
             |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / MOVING_AVERAGE_SPAN;
         self.by_slot.resize(SLOT_COUNT.into(), 0);
@@ -77,7 +77,7 @@ impl CommandRates {
         for rate in self.by_slot.iter_mut().chain(others) {
             *rate -= rate.div_ceil(MOVING_AVERAGE_SPAN);
         }
-        let mut usage = Usage::default();
+        let mut usage = KeyspaceUsage::default();
         for (group, slots) in cores.iter().flat_map(|core| &core.groups) {
             let slots = slots.iter().map(|it| {
                 let rate = &mut self.by_slot[it.slot.position()];
@@ -115,7 +115,7 @@ impl CommandRates {
     }
 }
 
-impl Usage {
+impl KeyspaceUsage {
     /// Merges the nodes' usage into the cluster's. Each node is given with the groups that it leads.
     pub(crate) fn merged<'a>(nodes: impl Iterator<Item = (&'a Self, Vec<GroupId>)>) -> Self {
         let (mut all, mut followed) = (Self::default(), Vec::new());
@@ -187,9 +187,9 @@ impl GroupSlotUsage {
         };
         // The shard master assumes equal slot sizes within a range, so a large slot gets its own range.
         let large = self.totals().0 / SLOT_RANGES_MAX as u64;
-        let stretches = self.slots.chunk_by(|slot, next| slot.1.max(next.1) <= large);
+        let ranges = self.slots.chunk_by(|slot, next| slot.1.max(next.1) <= large);
         let length = self.slots.len().div_ceil(SLOT_RANGES_MAX).max(1);
-        stretches.flat_map(|slots| slots.chunks(length)).map(part).collect()
+        ranges.flat_map(|slots| slots.chunks(length)).map(part).collect()
     }
 }
 
@@ -241,7 +241,7 @@ mod tests {
         let follower_reads = vec![(group, full, 400), (group, empty, 600)];
         let reader =
             steady(CoreUsage { follower_reads, hot_keys: hottest(400), ..CoreUsage::default() });
-        let all = Usage::merged([(&reader, vec![]), (&leader, vec![group])].into_iter());
+        let all = KeyspaceUsage::merged([(&reader, vec![]), (&leader, vec![group])].into_iter());
         assert!(matches!(all.groups[0].totals(), (7, 595..=600)), "{all:?}");
         assert_eq!((all.groups[0].slots.len(), all.hottest.len()), (2, 1));
         assert!(matches!(all.hottest[0].amount / 60, 295..=300), "{all:?}");

@@ -22,7 +22,7 @@
 //! Silence does not distinguish a first start from a partition. So a setting forbids founding, the new identity is
 //! random, and a founder stops when a former peer reaches it later (`machine/rivals.rs`).
 
-mod home;
+mod starting_cluster;
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
@@ -31,11 +31,11 @@ use sunstar_base::{ClusterId, Micros, NodeId, Time};
 use sunstar_wire::frame::PROTOCOL_VERSION;
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
-pub use self::home::{Cluster, NewCluster};
-use crate::call::RECONNECT_DELAY_MAX;
+pub use self::starting_cluster::{NewCluster, StartingCluster};
 use crate::detector::silence_max;
-use crate::first_lanes::InitialLaneCounts;
+use crate::dialer::RECONNECT_DELAY_MAX;
 use crate::identity::Founders;
+use crate::lane_counts::InitialLaneCounts;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The backoff between bootstrap inquiries to a node whose answer was inconclusive.
@@ -115,8 +115,8 @@ pub struct Bootstrap {
     contacts: Vec<ContactedPeer>,
     /// The last node that connected from a cluster with the same founding settings. Once set, this node founds no cluster.
     last_inbound_peer: Option<(NodeId, ClusterId)>,
-    /// The last node that has answered that this one was removed. There is no founding and no first start after that,
-    /// even if that node goes down.
+    /// The last peer that reported this node as removed. Once set, this node neither founds a cluster nor takes part in
+    /// a first start, even if that peer goes down.
     removed_by: Option<(NodeId, ClusterId)>,
     /// The remaining time to wait for former peers to connect.
     listen_time_left: Micros,
@@ -129,14 +129,14 @@ pub struct Bootstrap {
 struct ContactedPeer {
     node: NodeId,
     address: String,
-    is_initial: bool,
+    is_initial_node: bool,
     /// When the next inquiry is due; `None` while one is in flight.
     next_inquiry_at: Option<Time>,
-    answer: Option<Response>,
+    answer: Option<InquiryResult>,
 }
 
 #[derive(Debug)]
-enum Response {
+enum InquiryResult {
     /// The inquiry failed or its answer is unusable, for this reason.
     Unusable(String),
     /// The peer's cluster knows this node under another data directory. Carries the cluster's encoded shard map.
@@ -144,7 +144,7 @@ enum Response {
     /// This cluster has removed the inquirer.
     Removed(ClusterId),
     /// This cluster still waits for the inquirer's first start.
-    Awaited(ClusterId),
+    AwaitsFirstStart(ClusterId),
     /// The cluster is running, but the peer cannot tell whether this node was a member before.
     MembershipUnknown,
 }
@@ -162,7 +162,7 @@ impl Bootstrap {
         let contact = |(node, address)| ContactedPeer {
             node,
             address,
-            is_initial: true,
+            is_initial_node: true,
             next_inquiry_at: Some(now),
             answer: None,
         };
@@ -221,10 +221,10 @@ impl Bootstrap {
         reply: Result<PeerHelloReply, String>,
     ) {
         let at = self.contact_index(node, address).expect("contacts are never removed");
-        let answer = reply.map_or_else(Response::Unusable, |reply| {
+        let answer = reply.map_or_else(InquiryResult::Unusable, |reply| {
             self.classify_reply(&self.contacts[at], reply)
         });
-        if let Response::Removed(cluster) = answer {
+        if let InquiryResult::Removed(cluster) = answer {
             self.removed_by = Some((node, cluster));
         }
         let pause = INQUIRY_BACKOFF.after_failing(now.since(self.last_wait_tick_at));
@@ -247,7 +247,7 @@ impl Bootstrap {
             let contact = ContactedPeer {
                 node: hello.node,
                 address,
-                is_initial: false,
+                is_initial_node: false,
                 next_inquiry_at: Some(now),
                 answer: None,
             };
@@ -265,14 +265,14 @@ impl Bootstrap {
             return Ok(None);
         }
         let has_listened = self.listen_time_left.0 == 0;
-        match self.top_claims()[..] {
+        match self.best_confirmed_clusters()[..] {
             [] => {}
             // Unless an initial node confirms the claim, keep waiting: a stray node may have connected before the
             // former peers.
             [(node, cluster)] if has_listened || self.confirming_node_count(cluster) > 0 => {
                 self.check_settings(node, cluster)?;
                 let map = self.answers().find_map(|(_, answer)| match answer {
-                    Response::Member(of, map) if *of == cluster => map.clone(),
+                    InquiryResult::Member(id, map) if *id == cluster => map.clone(),
                     _ => None,
                 });
                 return Ok(Some(StartMode::Member(cluster, map)));
@@ -287,32 +287,35 @@ impl Bootstrap {
         for (node, answer) in self.answers() {
             // This is safe: blank replicas assume that they may have lost data, so they cannot form a second copy of a
             // group.
-            if let Response::Awaited(cluster) = *answer {
+            if let InquiryResult::AwaitsFirstStart(cluster) = *answer {
                 self.check_settings(node, cluster)?;
                 return Ok(Some(StartMode::FirstStart(cluster)));
             }
         }
-        let is_unheard = self.answers().all(|(_, answer)| matches!(answer, Response::Unusable(_)));
+        let none_answered =
+            self.answers().all(|(_, answer)| matches!(answer, InquiryResult::Unusable(_)));
         let founds =
             self.founder == self.node && self.founding_config.state != InitialState::Existing;
-        let founds = founds && self.last_inbound_peer.is_none() && is_unheard && has_listened;
+        let founds = founds && self.last_inbound_peer.is_none() && none_answered && has_listened;
         Ok(founds.then_some(StartMode::Founder))
     }
 
     /// Returns a message on what the node waits for and what the operator can do; `None` during a founder's normal wait.
-    pub fn blocker(&self) -> Option<String> {
+    pub fn wait_reason(&self) -> Option<String> {
         let Self { node, founder, .. } = self;
         let join = "start this node with --join and the admin address of a member";
-        if let [(one, ClusterId(first)), (other, ClusterId(second)), ..] = self.top_claims()[..] {
+        if let [(one, ClusterId(first)), (other, ClusterId(second)), ..] =
+            self.best_confirmed_clusters()[..]
+        {
             return Some(format!(
                 "waiting, because two clusters know {node} as a member: {first:016x} through {one}, and {second:016x} \
                  through {other}. Stop the nodes of the wrong one, or {join}"
             ));
         }
-        if let Some((by, ClusterId(cluster))) = self.removed_by {
+        if let Some((reporter, ClusterId(cluster))) = self.removed_by {
             return Some(format!(
-                "{node} was removed from cluster {cluster:016x}, says {by}, and serves nothing. To add it again, \
-                 {join}; for a new cluster, choose another --cluster-name, or stop {by} and restart this node"
+                "{node} was removed from cluster {cluster:016x}, says {reporter}, and serves nothing. To add it again, \
+                 {join}; for a new cluster, choose another --cluster-name, or stop {reporter} and restart this node"
             ));
         }
         if let Some((caller, ClusterId(cluster))) = self.last_inbound_peer {
@@ -328,18 +331,23 @@ impl Bootstrap {
                  for a new cluster, remove that setting"
             ));
         }
-        if let Some((by, _)) = self.answers().find(|it| matches!(it.1, Response::MembershipUnknown))
+        if let Some((reporter, _)) =
+            self.answers().find(|it| matches!(it.1, InquiryResult::MembershipUnknown))
         {
             return Some(format!(
-                "waiting for a node that knows {node}: the cluster exists, but {by} has a new data directory too. \
+                "waiting for a node that knows {node}: the cluster exists, but {reporter} has a new data directory too. \
                  Start the other nodes, or {join}"
             ));
         }
-        let why =
-            match &self.contacts.iter().find(|it| it.is_initial && it.node == *founder)?.answer {
-                Some(Response::Unusable(why)) => format!(" ({why})"),
-                _ => String::new(),
-            };
+        let why = match &self
+            .contacts
+            .iter()
+            .find(|it| it.is_initial_node && it.node == *founder)?
+            .answer
+        {
+            Some(InquiryResult::Unusable(why)) => format!(" ({why})"),
+            _ => String::new(),
+        };
         Some(format!(
             "waiting for {founder} at the first start: it founds the cluster{why}. If the cluster exists, start \
              its other nodes"
@@ -350,29 +358,28 @@ impl Bootstrap {
         self.contacts.iter().position(|contact| contact.node == node && contact.address == address)
     }
 
-    fn answers(&self) -> impl Iterator<Item = (NodeId, &Response)> {
+    fn answers(&self) -> impl Iterator<Item = (NodeId, &InquiryResult)> {
         self.contacts.iter().filter_map(|contact| Some((contact.node, contact.answer.as_ref()?)))
     }
 
     /// The nodes that know this one as a member, each with its cluster.
     fn membership_claims(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
         self.answers().filter_map(|(node, answer)| match answer {
-            Response::Member(cluster, _) => Some((node, *cluster)),
+            InquiryResult::Member(cluster, _) => Some((node, *cluster)),
             _ => None,
         })
     }
 
-    /// How many of the first nodes know this one as a member of `cluster`.
+    /// Returns how many of the initial nodes report this node as a member of `cluster`.
     fn confirming_node_count(&self, cluster: ClusterId) -> usize {
-        let listed = self.contacts.iter().filter(|contact| contact.is_initial);
+        let listed = self.contacts.iter().filter(|contact| contact.is_initial_node);
         listed
-            .filter(|it| matches!(it.answer, Some(Response::Member(of, _)) if of == cluster))
+            .filter(|it| matches!(it.answer, Some(InquiryResult::Member(of, _)) if of == cluster))
             .count()
     }
 
-    /// Returns one node of each cluster that knows this node as a member, keeping only those confirmed by most initial
-    /// nodes.
-    fn top_claims(&self) -> Vec<(NodeId, ClusterId)> {
+    /// Returns the clusters in which the most initial nodes confirm this node's membership, each with one of its nodes.
+    fn best_confirmed_clusters(&self) -> Vec<(NodeId, ClusterId)> {
         let clusters: VecMap<_, _> =
             self.membership_claims().map(|(node, cluster)| (cluster, node)).collect();
         let most = clusters.keys().map(|&cluster| self.confirming_node_count(cluster)).max();
@@ -401,33 +408,37 @@ impl Bootstrap {
         Ok(())
     }
 
-    fn classify_reply(&self, contact: &ContactedPeer, reply: PeerHelloReply) -> Response {
+    fn classify_reply(&self, contact: &ContactedPeer, reply: PeerHelloReply) -> InquiryResult {
         let PeerHelloReply { cluster, has_met, came_later, .. } = reply;
         if cluster == ClusterId(0) {
-            return Response::Unusable(reply.refusal.unwrap_or_default());
+            return InquiryResult::Unusable(reply.refusal.unwrap_or_default());
         }
         let Some(began) = self.parameters_of(cluster) else {
-            return Response::Unusable(
+            return InquiryResult::Unusable(
                 "another cluster runs there: --cluster-name and --initial-nodes must be the same on all nodes, \
                  and stay as they were at the first start"
                     .to_owned(),
             );
         };
         if reply.node != contact.node {
-            return Response::Unusable(format!("{} answers at its address", reply.node));
+            return InquiryResult::Unusable(format!("{} answers at its address", reply.node));
         }
-        let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial);
+        let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial_node);
         // Releases before 0.1.4 never send a map. They have no random cluster ID, and set neither of these flags.
         let sends_maps = has_met || came_later || began.founders.has_random_id(cluster);
         match reply.map {
-            Some((_, map)) if has_met || is_only_founder => Response::Member(cluster, Some(map)),
-            None if is_planted(PlantedBug::RetiredFounderBegins) => Response::Awaited(cluster),
-            None if sends_maps => Response::Removed(cluster),
-            _ if came_later || !contact.is_initial => Response::MembershipUnknown,
-            None if self.founding_config.state == InitialState::Existing => {
-                Response::Member(cluster, None)
+            Some((_, map)) if has_met || is_only_founder => {
+                InquiryResult::Member(cluster, Some(map))
             }
-            _ => Response::Awaited(cluster),
+            None if is_planted(PlantedBug::RetiredFounderBegins) => {
+                InquiryResult::AwaitsFirstStart(cluster)
+            }
+            None if sends_maps => InquiryResult::Removed(cluster),
+            _ if came_later || !contact.is_initial_node => InquiryResult::MembershipUnknown,
+            None if self.founding_config.state == InitialState::Existing => {
+                InquiryResult::Member(cluster, None)
+            }
+            _ => InquiryResult::AwaitsFirstStart(cluster),
         }
     }
 }

@@ -21,9 +21,9 @@ pub struct ClockOffset {
 
 impl ClockOffset {
     /// Estimates the offset from a reply that carried the time `theirs`, and arrived at `ours` after a round trip of
-    /// `took`.
-    pub fn from_round_trip(theirs: WallTime, ours: WallTime, took: Micros) -> Self {
-        let within_us = took.0.div_ceil(2);
+    /// `round_trip`.
+    pub fn from_round_trip(theirs: WallTime, ours: WallTime, round_trip: Micros) -> Self {
+        let within_us = round_trip.0.div_ceil(2);
         let ours = ours.0.saturating_sub(within_us);
         Self { ahead_us: theirs.0.wrapping_sub(ours).cast_signed(), within_us }
     }
@@ -71,19 +71,19 @@ mod tests {
         assert_eq!(clocks_apart(n1, &[]), []);
     }
 
-    /// Simulates a ping at local time 10,000 to a clock that is `ahead`, with the one-way delays `there` and `back`.
-    fn simulate_ping(ahead: i64, there: u64, back: u64) -> ClockOffset {
-        let theirs = (10_000 + there).checked_add_signed(ahead).expect("a small one");
-        let took = Micros(there + back);
-        ClockOffset::from_round_trip(WallTime(theirs), WallTime(10_000 + took.0), took)
+    /// Simulates a ping at local time 10,000 to a clock that is `ahead`, with the one-way delays `outbound` and `back`.
+    fn simulate_ping(ahead: i64, outbound: u64, back: u64) -> ClockOffset {
+        let theirs = (10_000 + outbound).checked_add_signed(ahead).expect("a small one");
+        let round_trip = Micros(outbound + back);
+        ClockOffset::from_round_trip(WallTime(theirs), WallTime(10_000 + round_trip.0), round_trip)
     }
 
     #[test]
     fn the_true_offset_is_within_the_error_for_any_delays() {
         for ahead in [-5_000, -1, 0, 3, 7_000] {
-            for (there, back) in [(0, 0), (100, 100), (0, 301), (999, 0)] {
-                let ClockOffset { ahead_us, within_us } = simulate_ping(ahead, there, back);
-                assert!(ahead_us.abs_diff(ahead) <= within_us, "{ahead}, {there} and {back}");
+            for (outbound, back) in [(0, 0), (100, 100), (0, 301), (999, 0)] {
+                let ClockOffset { ahead_us, within_us } = simulate_ping(ahead, outbound, back);
+                assert!(ahead_us.abs_diff(ahead) <= within_us, "{ahead}, {outbound} and {back}");
             }
         }
     }

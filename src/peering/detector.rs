@@ -14,7 +14,7 @@
 
 use sunstar_base::{Micros, Time};
 
-use super::call::Dialer;
+use super::dialer::Dialer;
 
 const PING_INTERVAL: Micros = Micros::from_millis(200);
 /// The lower and upper bound on how long a node may be silent before it is declared down.
@@ -49,8 +49,8 @@ impl<S: Copy> Detector<S> {
     /// Returns the action that is due. Must be called at every tick.
     pub fn poll(&mut self, now: Time, silence_max: Micros) -> Action<S> {
         // If this core was paused, replies may be waiting unread in the socket, so restart the timeout.
-        let stood_still = now.since(self.polled_at) > PING_INTERVAL;
-        if stood_still {
+        let was_paused = now.since(self.polled_at) > PING_INTERVAL;
+        if was_paused {
             self.reply_at = now;
         }
         self.polled_at = now;
@@ -93,16 +93,14 @@ impl<S: Copy> Detector<S> {
         self.reply_at = now;
     }
 
-    /// Returns the round-trip time of the ping numbered `question`, if that is the latest ping.
-    pub fn round_trip(&self, now: Time, question: u64) -> Option<Micros> {
-        (question == self.pings_sent).then(|| now.since(self.ping_at))
+    /// Returns the round-trip time of the ping numbered `ping`, if that is the latest ping.
+    pub fn round_trip(&self, now: Time, ping: u64) -> Option<Micros> {
+        (ping == self.pings_sent).then(|| now.since(self.ping_at))
     }
 
     /// Returns a lower bound on the round-trip time of any ping, given that pings are at least `PING_INTERVAL` apart.
-    pub fn round_trip_min(&self, now: Time, question: u64) -> Micros {
-        Micros(
-            now.since(self.ping_at).0 + self.pings_sent.saturating_sub(question) * PING_INTERVAL.0,
-        )
+    pub fn round_trip_min(&self, now: Time, ping: u64) -> Micros {
+        Micros(now.since(self.ping_at).0 + self.pings_sent.saturating_sub(ping) * PING_INTERVAL.0)
     }
 
     /// Records that the connection failed or closed. Returns whether the node was up.

@@ -35,7 +35,7 @@ impl Founders {
         ClusterId(self.0.add_field(&groups.to_le_bytes()).0.max(1))
     }
 
-    /// The number of groups with which `cluster` began, if it has these founders.
+    /// Returns the initial number of groups of `cluster`, if its ID matches this cluster name and these initial nodes.
     pub fn groups_of(self, cluster: ClusterId) -> Option<u32> {
         let random = u32::try_from(cluster.0 >> 32).expect("half of the bits");
         (1..=u32::from(SLOT_COUNT)).find(|&groups| {

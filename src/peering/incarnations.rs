@@ -21,14 +21,14 @@ use sunstar_wire::handshake::Replaced;
 #[derive(Clone, Debug, Default)]
 pub struct Incarnations {
     /// The accepted incarnation of each node. Generations only increase.
-    known: VecMap<NodeId, Accepted>,
+    known: VecMap<NodeId, IncarnationRecord>,
     /// The recently rejected incarnations, each with the time of its last attempt. Not persisted.
     recent_refusals: VecMap<(NodeId, Incarnation), Time>,
 }
 
 /// The accepted incarnation of a node, with its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Accepted {
+pub struct IncarnationRecord {
     /// The ID of the node's data directory.
     pub incarnation: Incarnation,
     /// When this incarnation replaced the previous one, in Unix seconds; 0 for the first one seen.
@@ -73,19 +73,19 @@ impl Incarnations {
         now: Time,
         node: NodeId,
         incarnation: Incarnation,
-    ) -> Result<Option<Accepted>, IncarnationMismatch> {
+    ) -> Result<Option<IncarnationRecord>, IncarnationMismatch> {
         match self.known.get(&node) {
             Some(known) if known.incarnation == incarnation => Ok(None),
-            Some(&Accepted { incarnation: known, .. }) => {
+            Some(&IncarnationRecord { incarnation: known, .. }) => {
                 self.record_refusal(now, node, incarnation);
                 Err(IncarnationMismatch { node, known, claimed: incarnation })
             }
-            None => Ok(Some(Accepted { incarnation, generation: 0 })),
+            None => Ok(Some(IncarnationRecord { incarnation, generation: 0 })),
         }
     }
 
     /// Returns the accepted incarnation of `node`, if there is one.
-    pub fn known(&self, node: NodeId) -> Option<Accepted> {
+    pub fn known(&self, node: NodeId) -> Option<IncarnationRecord> {
         self.known.get(&node).copied()
     }
 
@@ -100,8 +100,8 @@ impl Incarnations {
 
     /// Returns the incarnations that were rejected recently.
     pub fn refused(&self, now: Time) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
-        let lately = move |at: Time| now.since(at) <= REFUSAL_TTL;
-        self.recent_refusals.iter().filter(move |&(_, &at)| lately(at)).map(|(&who, _)| who)
+        let is_recent = move |at: Time| now.since(at) <= REFUSAL_TTL;
+        self.recent_refusals.iter().filter(move |&(_, &at)| is_recent(at)).map(|(&key, _)| key)
     }
 
     /// Returns the record to store for admitting `incarnation` at Unix time `second`; `None` if it is already admitted.
@@ -110,30 +110,32 @@ impl Incarnations {
         second: u64,
         node: NodeId,
         incarnation: Incarnation,
-    ) -> Option<Accepted> {
+    ) -> Option<IncarnationRecord> {
         let known = self.known(node);
         if known.is_some_and(|known| known.incarnation == incarnation && known.generation > 0) {
             return None;
         }
         let generation = second.max(known.map_or(0, |known| known.generation).saturating_add(1));
-        Some(Accepted { incarnation, generation })
+        Some(IncarnationRecord { incarnation, generation })
     }
 
     /// Returns the record to store for a replacement that a peer reports, and whether it changes the accepted
     /// incarnation or its status as the first. `None` if the report is not newer. Equal generations are ordered by
     /// incarnation, so all nodes agree.
-    pub fn check(&self, told: &Replaced) -> Option<(Accepted, bool)> {
-        let story = |known: Accepted| (known.generation, known.incarnation);
-        let known = self.known(told.node);
-        let newer = known.map(story).is_none_or(|it| it < (told.generation, told.incarnation));
-        let (incarnation, generation) = (told.incarnation, told.generation);
-        let other = |known: Accepted| known.incarnation != incarnation || known.generation == 0;
+    pub fn check(&self, reported: &Replaced) -> Option<(IncarnationRecord, bool)> {
+        let sort_key = |known: IncarnationRecord| (known.generation, known.incarnation);
+        let known = self.known(reported.node);
+        let newer =
+            known.map(sort_key).is_none_or(|it| it < (reported.generation, reported.incarnation));
+        let (incarnation, generation) = (reported.incarnation, reported.generation);
+        let other =
+            |known: IncarnationRecord| known.incarnation != incarnation || known.generation == 0;
         (newer && generation > 0)
-            .then(|| (Accepted { incarnation, generation }, known.is_none_or(other)))
+            .then(|| (IncarnationRecord { incarnation, generation }, known.is_none_or(other)))
     }
 
     /// Makes `known` the accepted incarnation of `node`. It must be stored durably before it is relied on.
-    pub fn accept(&mut self, node: NodeId, known: Accepted) {
+    pub fn accept(&mut self, node: NodeId, known: IncarnationRecord) {
         self.known.insert(node, known);
         self.recent_refusals.remove(&(node, known.incarnation));
     }
@@ -141,10 +143,11 @@ impl Incarnations {
     /// Returns all replacements, for announcing them to other nodes.
     pub fn replacements(&self) -> Vec<Replaced> {
         let replaced = self.known.iter().filter(|(_, known)| known.generation > 0);
-        let told = |(&node, &Accepted { incarnation, generation }): (&NodeId, &Accepted)| {
-            Replaced { node, incarnation, generation }
-        };
-        replaced.map(told).collect()
+        let to_replacement = |(&node, &IncarnationRecord { incarnation, generation }): (
+            &NodeId,
+            &IncarnationRecord,
+        )| { Replaced { node, incarnation, generation } };
+        replaced.map(to_replacement).collect()
     }
 
     fn record_refusal(&mut self, now: Time, node: NodeId, incarnation: Incarnation) {
@@ -161,17 +164,17 @@ impl Incarnations {
 /// Formats the accepted incarnations as they are stored on disk.
 impl fmt::Display for Incarnations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.known.iter().try_for_each(|(node, Accepted { incarnation, generation })| {
+        self.known.iter().try_for_each(|(node, IncarnationRecord { incarnation, generation })| {
             writeln!(f, "{node} {incarnation} {generation}")
         })
     }
 }
 
-fn parse_line(line: &str) -> Option<(NodeId, Accepted)> {
+fn parse_line(line: &str) -> Option<(NodeId, IncarnationRecord)> {
     let mut words = line.split(' ');
     let (node, incarnation) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     let generation = words.next()?.parse().ok()?;
-    words.next().is_none().then_some((node, Accepted { incarnation, generation }))
+    words.next().is_none().then_some((node, IncarnationRecord { incarnation, generation }))
 }
 
 #[cfg(test)]
@@ -183,8 +186,9 @@ mod tests {
     #[test]
     fn the_stored_format_round_trips() {
         let mut incarnations = Incarnations::default();
-        incarnations.accept(N2, Accepted { incarnation: Incarnation(0xA), generation: 0 });
-        incarnations.accept(NodeId(3), Accepted { incarnation: Incarnation(0xB), generation: 7 });
+        incarnations.accept(N2, IncarnationRecord { incarnation: Incarnation(0xA), generation: 0 });
+        incarnations
+            .accept(NodeId(3), IncarnationRecord { incarnation: Incarnation(0xB), generation: 7 });
         let read = Incarnations::parse(&incarnations.to_string()).expect("what was written");
         assert_eq!(read.known, incarnations.known);
         for bad in ["n2 zzz 0\n", "n2 00c0ffee00c0ffee\n", "n2 00c0ffee00c0ffee 0 0\n"] {
@@ -204,7 +208,10 @@ mod tests {
         incarnations.accept(N2, known);
         assert!(incarnations.admit(Time(0), N2, a).is_err() && !incarnations.is_first(N2));
         assert_eq!(incarnations.replacement(10, N2, b), None);
-        let told = Replaced { node: N2, incarnation: b, generation: 9 };
-        assert_eq!((incarnations.check(&told), incarnations.replacements()), (None, vec![told]));
+        let reported = Replaced { node: N2, incarnation: b, generation: 9 };
+        assert_eq!(
+            (incarnations.check(&reported), incarnations.replacements()),
+            (None, vec![reported])
+        );
     }
 }

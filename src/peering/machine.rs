@@ -6,7 +6,7 @@
 mod detection;
 mod digests;
 mod dormancy;
-mod greetings;
+mod hello;
 mod links;
 mod rivals;
 #[cfg(test)]
@@ -26,12 +26,12 @@ use self::dormancy::Dormancy;
 use self::links::Link;
 use crate::bootstrap::FoundingConfig;
 use crate::clock_offset::ClockOffset;
-use crate::clones::CloneDetector;
+use crate::clone_detector::CloneDetector;
 use crate::deadlines::Deadlines;
 use crate::detector::Detector;
 use crate::incarnations::Incarnations;
-use crate::output::{Dial, Ending, InboundLink, Output};
-use crate::registry::{Registry, Storage};
+use crate::output::{DialPurpose, Ending, InboundLink, Output};
+use crate::registry::{IncarnationStore, Storage};
 
 /// The identity and settings of one core.
 #[derive(Clone, Debug)]
@@ -107,7 +107,7 @@ pub struct Peering<S> {
     /// On core 0: the status summaries exchanged with other nodes.
     digests: StatusDigests,
     /// On core 0: the accepted incarnation of each node.
-    registry: Registry,
+    registry: IncarnationStore,
     /// On core 0: whether a conflicting cluster with the same founding settings was found. No node is admitted after that.
     has_rival_cluster: bool,
     /// On core 0: the nodes of other clusters that were already logged, and are no reason to stop.
@@ -124,23 +124,23 @@ enum Role {
     LinkIn(PeerCore),
     DetectorIn(NodeId),
     /// An outgoing connection whose handshake is not answered yet.
-    Calling(Dial),
-    Answered(Dial),
+    Calling(DialPurpose),
+    Answered(DialPurpose),
 }
 
 impl Role {
     fn is_link_to(self, node: NodeId) -> bool {
-        matches!(self.purpose(), Some(Dial::Link(peer)) if peer.node == node)
+        matches!(self.purpose(), Some(DialPurpose::Link(peer)) if peer.node == node)
     }
 
-    const fn caller(self) -> Option<NodeId> {
+    const fn inbound_node(self) -> Option<NodeId> {
         match self {
             Self::LinkIn(PeerCore { node, .. }) | Self::DetectorIn(node) => Some(node),
             _ => None,
         }
     }
 
-    const fn purpose(self) -> Option<Dial> {
+    const fn purpose(self) -> Option<DialPurpose> {
         match self {
             Self::Calling(dial) | Self::Answered(dial) => Some(dial),
             _ => None,
@@ -149,7 +149,8 @@ impl Role {
 }
 
 impl<S: Copy + Ord> Peering<S> {
-    /// A core without connections, for which the other nodes are down since `now`. Only core 0 needs the stored `incarnations`.
+    /// Creates the state without connections, with all other nodes down since `now`. Only core 0 needs the stored
+    /// `incarnations`.
     pub fn new(
         now: Time,
         settings: Settings,
@@ -167,7 +168,7 @@ impl<S: Copy + Ord> Peering<S> {
             dormancy: Dormancy::default(),
             sweep_at: now,
             digests: StatusDigests::default(),
-            registry: Registry::new(incarnations),
+            registry: IncarnationStore::new(incarnations),
             has_rival_cluster: false,
             foreign_nodes: Vec::new(),
             clones: CloneDetector::new(),
@@ -210,17 +211,19 @@ impl<S: Copy + Ord> Peering<S> {
     ) -> Option<InboundLink> {
         let taken = match *self.roles.get(&socket)? {
             _ if self.has_rival_cluster => Err(Ending::Superseded),
-            Role::Greeting => match self.greet_node(now, socket, frame, store) {
+            Role::Greeting => match self.handle_peer_hello(now, socket, frame, store) {
                 Ok(inbound) => return inbound,
                 Err(ending) => Err(ending),
             },
-            Role::Calling(Dial::Link(peer)) => self.finish_link_handshake(socket, peer, frame),
-            Role::Calling(Dial::Detector(node)) => {
+            Role::Calling(DialPurpose::Link(peer)) => {
+                self.finish_link_handshake(socket, peer, frame)
+            }
+            Role::Calling(DialPurpose::Detector(node)) => {
                 self.finish_detector_handshake(now, socket, node, frame, store)
             }
             Role::DetectorIn(node) => self.handle_ping(now, wall, socket, node, frame, store),
-            Role::Answered(Dial::Detector(node)) => self.handle_pong(now, wall, node, frame),
-            Role::Answered(Dial::Link(_)) | Role::LinkIn(_) => Err(Ending::UnexpectedFrame),
+            Role::Answered(DialPurpose::Detector(node)) => self.handle_pong(now, wall, node, frame),
+            Role::Answered(DialPurpose::Link(_)) | Role::LinkIn(_) => Err(Ending::UnexpectedFrame),
         };
         if let Err(ending) = taken {
             self.close(now, socket, ending);
@@ -277,7 +280,7 @@ impl<S: Copy + Ord> Peering<S> {
             // A handshake rejection may carry a whole shard map.
             Some(Role::Calling(_)) => PEER_FRAME_BODY_MAX,
             Some(Role::DetectorIn(_)) => PING_BODY_MAX,
-            Some(Role::Answered(Dial::Detector(_))) => PONG_BODY_MAX,
+            Some(Role::Answered(DialPurpose::Detector(_))) => PONG_BODY_MAX,
             _ => HANDSHAKE_BODY_MAX,
         }
     }
@@ -297,17 +300,17 @@ impl<S: Copy + Ord> Peering<S> {
         self.digests.forget(node);
         self.links.retain(|peer, _| peer.node != node);
         let other_end =
-            |role: Role| role.caller().or(role.purpose().map(|dial| dial.target().node));
+            |role: Role| role.inbound_node().or(role.purpose().map(|dial| dial.target().node));
         self.close_all(now, |role| other_end(role) == Some(node), || Ending::NodeRemoved);
         if self.nodes.remove(&node).is_some_and(|peer| peer.up) {
             self.outputs.push_back(Output::NodeDown(node));
         }
     }
 
-    fn outgoing_closed(&mut self, now: Time, dial: Dial) {
+    fn outgoing_closed(&mut self, now: Time, dial: DialPurpose) {
         match dial {
-            Dial::Link(peer) => self.link_ended(now, peer),
-            Dial::Detector(node) => self.detector_ended(now, node),
+            DialPurpose::Link(peer) => self.link_ended(now, peer),
+            DialPurpose::Detector(node) => self.detector_ended(now, node),
         }
     }
 

@@ -7,7 +7,7 @@ use sunstar_wire::WireError;
 #[derive(Debug)]
 pub enum Output<S> {
     /// Connect to this `host:port`, then call `Peering::handle_dial`.
-    Dial(Dial, String),
+    Dial(DialPurpose, String),
     /// Send these frames, once the connection is established.
     Send(S, Vec<u8>),
     /// Close the socket after sending its queued data. The peering has already forgotten the socket.
@@ -40,7 +40,7 @@ pub struct RivalCluster {
 
 impl RivalCluster {
     /// Whether the node may empty its data directory and look for its cluster again. `has_formatted`: this process has
-    /// formatted the directory. An older one could have lost its file of peers, and so is not known to be empty.
+    /// formatted the directory. An older directory could have lost its list of peers, and so is not known to be empty.
     pub const fn allows_start_over(&self, has_formatted: bool) -> bool {
         self.has_no_acks && has_formatted
     }
@@ -48,14 +48,14 @@ impl RivalCluster {
 
 /// The purpose of an outgoing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dial {
+pub enum DialPurpose {
     /// A link that carries message batches to the given remote core.
     Link(PeerCore),
     /// A connection that carries the failure detector's pings to the given node.
     Detector(NodeId),
 }
 
-impl Dial {
+impl DialPurpose {
     /// Returns the remote core to connect to.
     pub const fn target(self) -> PeerCore {
         match self {
@@ -118,7 +118,7 @@ pub enum Ending {
     #[error("refused by the other side: {0}")]
     RefusedByPeer(String),
     #[error("an inquiry was answered")]
-    Answered,
+    InquiryAnswered,
     #[error("no handshake in time")]
     HandshakeTimeout,
     #[error("the node is silent or gone")]

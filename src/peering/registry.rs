@@ -5,7 +5,7 @@
 use sunstar_base::{Incarnation, NodeId, Time};
 use sunstar_wire::handshake::Replaced;
 
-use crate::incarnations::{Accepted, IncarnationMismatch, Incarnations};
+use crate::incarnations::{IncarnationMismatch, IncarnationRecord, Incarnations};
 
 /// The file of accepted incarnations. It changes a few times in a node's life, so writing it may block.
 pub trait Storage {
@@ -15,7 +15,7 @@ pub trait Storage {
 
 /// The incarnations that are stored.
 #[derive(Debug)]
-pub(super) struct Registry {
+pub(super) struct IncarnationStore {
     incarnations: Incarnations,
     /// Whether the last write failed on a full disk, so that the failure is logged only once.
     is_full: bool,
@@ -41,7 +41,7 @@ pub struct NoSpace {
     node: NodeId,
 }
 
-impl Registry {
+impl IncarnationStore {
     pub(super) const fn new(incarnations: Incarnations) -> Self {
         Self { incarnations, is_full: false }
     }
@@ -79,15 +79,15 @@ impl Registry {
     }
 
     /// Stores a replacement reported by another node. Returns whether it is a change, since every ping repeats it.
-    pub(super) fn merge(&mut self, told: &Replaced, store: &mut dyn Storage) -> bool {
-        let Some((known, changes)) = self.incarnations.check(told) else { return false };
-        self.accept(told.node, known, store).is_ok() && changes
+    pub(super) fn merge(&mut self, reported: &Replaced, store: &mut dyn Storage) -> bool {
+        let Some((known, changes)) = self.incarnations.check(reported) else { return false };
+        self.accept(reported.node, known, store).is_ok() && changes
     }
 
     fn accept(
         &mut self,
         node: NodeId,
-        known: Accepted,
+        known: IncarnationRecord,
         store: &mut dyn Storage,
     ) -> Result<(), NoSpace> {
         let mut changed = self.incarnations.clone();
@@ -129,12 +129,12 @@ pub(crate) mod tests {
         }
     }
 
-    fn open_registry(disk: &Disk) -> Registry {
-        Registry::new(Incarnations::parse(&disk.text).expect("what was stored"))
+    fn open_registry(disk: &Disk) -> IncarnationStore {
+        IncarnationStore::new(Incarnations::parse(&disk.text).expect("what was stored"))
     }
 
     /// Returns a new registry that has met only n2, as `incarnation`.
-    fn registry_with_n2(incarnation: u64, disk: &mut Disk) -> Registry {
+    fn registry_with_n2(incarnation: u64, disk: &mut Disk) -> IncarnationStore {
         let mut registry = open_registry(&Disk::default());
         registry.admit(NOW, N2, Incarnation(incarnation), disk).expect("the first");
         registry
@@ -197,7 +197,7 @@ pub(crate) mod tests {
         assert!(!registry.incarnations.is_first(N2));
     }
 
-    /// One node admits 0xE and fails before announcing that. The others later admit 0xC without it.
+    /// One node admits incarnation 0xE for n2, and fails before announcing it. The others later admit 0xC instead.
     #[test]
     fn an_unannounced_replacement_yields_to_a_later_one() {
         let disk = &mut Disk::default();
@@ -216,7 +216,7 @@ pub(crate) mod tests {
         let disk = &mut Disk::default();
         let mut registry = registry_with_n2(0xA, disk);
         let refused =
-            |registry: &Registry, at| registry.incarnations.refused(at).collect::<Vec<_>>();
+            |registry: &IncarnationStore, at| registry.incarnations.refused(at).collect::<Vec<_>>();
         for number in 1..200 {
             registry.admit(NOW, N2, Incarnation(0x100 + number), disk).expect_err("another disk");
         }

@@ -33,7 +33,7 @@ pub struct AmendedGroup {
 }
 
 impl MapAmendment {
-    /// Returns the amendment that turns `plain` into `wanted`, or `None` if they are equal.
+    /// Returns the amendment that turns the unamended map `plain` into `wanted`, or `None` if they are equal.
     pub(super) fn from_diff(plain: &ShardMap, wanted: &ShardMap) -> Option<Self> {
         let changed = wanted.all_groups().filter(|info| {
             let is_same = plain.group(info.id).is_some_and(|it| {

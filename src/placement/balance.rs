@@ -117,10 +117,10 @@ impl ReplicaCounts {
         {
             self.replace(group, NodeId(0), node);
         }
-        while !policy.is_fixed(group.id)
-            && let Some((crowd @ 1.., from)) = self.worst_member(group, policy)
+        while !policy.skips_balancing(group.id)
+            && let Some((zone_peers @ 1.., from)) = self.worst_member(group, policy)
             && let Some((_, to)) =
-                self.best_replacement(group, from, policy).filter(|it| it.0 < crowd)
+                self.best_replacement(group, from, policy).filter(|it| it.0 < zone_peers)
         {
             self.replace(group, from, to);
         }
@@ -137,7 +137,7 @@ impl ReplicaCounts {
         let costs = free.map(|(&node, &count)| {
             (policy.in_zone(&group.members, node, from), policy.away.contains(&node), count, node)
         });
-        costs.min().map(|(crowd, .., node)| (crowd, node))
+        costs.min().map(|(zone_peers, .., node)| (zone_peers, node))
     }
 
     /// Returns the member to remove first, with the number of other members in its zone.
@@ -146,7 +146,7 @@ impl ReplicaCounts {
             let follows = node != group.preferred_leader;
             (policy.in_zone(&group.members, node, node), follows, self.0.get(&node), node)
         });
-        costs.max().map(|(crowd, .., node)| (crowd, node))
+        costs.max().map(|(zone_peers, .., node)| (zone_peers, node))
     }
 
     /// Replaces member `from` with `to`. Pass `NodeId(0)` for either to only add or only remove.
@@ -171,12 +171,13 @@ impl ReplicaCounts {
         let mut fullest = emptiest.clone();
         fullest.sort_unstable_by_key(|&(count, node)| (Reverse(count), node));
         fullest.into_iter().find_map(|(most, from)| {
-            let is_there = |it: &GroupInfo| it.members.contains(&from) && !policy.is_fixed(it.id);
-            let mut takers = emptiest.iter().take_while(|(count, _)| count + 1 < most).peekable();
-            takers.peek()?;
-            let there: Vec<_> = (0..groups.len()).filter(|&at| is_there(&groups[at])).collect();
-            takers.find_map(|&(_, to)| {
-                let at = there.iter().find(|&&at| may_move(groups, at, from, to))?;
+            let is_movable =
+                |it: &GroupInfo| it.members.contains(&from) && !policy.skips_balancing(it.id);
+            let mut targets = emptiest.iter().take_while(|(count, _)| count + 1 < most).peekable();
+            targets.peek()?;
+            let movable: Vec<_> = (0..groups.len()).filter(|&at| is_movable(&groups[at])).collect();
+            targets.find_map(|&(_, to)| {
+                let at = movable.iter().find(|&&at| may_move(groups, at, from, to))?;
                 Some((*at, from, to))
             })
         })
@@ -339,18 +340,18 @@ impl LeaderAssignment {
     /// Assigns a leader to one more group, possibly by shifting other leaderships. Prefers the node that leads the
     /// fewest groups, then the fewest leader changes, then the fewest core collisions.
     fn add_group(&mut self, group: usize) {
-        let (ways, neighbours) = (self.shortest_paths(group), self.core_collisions(group));
-        let reached = |node: &usize| ways[*node].is_some();
+        let (paths, neighbours) = (self.shortest_paths(group), self.core_collisions(group));
+        let reached = |node: &usize| paths[*node].is_some();
         let nodes = (0..self.nodes.len()).filter(reached);
-        let changes = |node: usize| ways[node].map(|way| way.leader_changes);
+        let changes = |node: usize| paths[node].map(|path| path.leader_changes);
         let cost =
             |&node: &usize| (self.leader_counts[node], changes(node), neighbours[node], node);
         let mut node = nodes.min_by_key(cost).expect("a group has members");
         self.leader_counts[node] += 1;
         self.chosen_leaders.push(node);
-        while let Some(way) = ways[node] {
-            let from = std::mem::replace(&mut self.chosen_leaders[way.group], node);
-            if way.group == group {
+        while let Some(path) = paths[node] {
+            let from = std::mem::replace(&mut self.chosen_leaders[path.group], node);
+            if path.group == group {
                 return;
             }
             node = from;
@@ -374,26 +375,26 @@ impl LeaderAssignment {
 
     /// Finds each node's cheapest augmenting path for leading one more group (Bellman-Ford).
     fn shortest_paths(&self, group: usize) -> Vec<Option<PathEdge>> {
-        let mut ways = vec![None; self.nodes.len()];
+        let mut paths = vec![None; self.nodes.len()];
         for &node in &self.candidates[group] {
-            ways[node] = Some(PathEdge { group, leader_changes: self.change_cost(group, node) });
+            paths[node] = Some(PathEdge { group, leader_changes: self.change_cost(group, node) });
         }
         let mut is_new = true;
         while is_new {
             is_new = false;
             for (group, &leader) in self.chosen_leaders.iter().enumerate() {
-                let Some(to_leader) = ways[leader] else { continue };
-                let handed_on = to_leader.leader_changes - self.change_cost(group, leader);
+                let Some(to_leader) = paths[leader] else { continue };
+                let base_changes = to_leader.leader_changes - self.change_cost(group, leader);
                 for &node in &self.candidates[group] {
-                    let leader_changes = handed_on + self.change_cost(group, node);
-                    if ways[node].is_none_or(|way| leader_changes < way.leader_changes) {
-                        ways[node] = Some(PathEdge { group, leader_changes });
+                    let leader_changes = base_changes + self.change_cost(group, node);
+                    if paths[node].is_none_or(|path| leader_changes < path.leader_changes) {
+                        paths[node] = Some(PathEdge { group, leader_changes });
                         is_new = true;
                     }
                 }
             }
         }
-        ways
+        paths
     }
 
     /// Returns 1 if choosing `node` would change the leader of `group`, else 0.

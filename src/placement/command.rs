@@ -55,7 +55,7 @@ pub enum Command {
     },
     /// Makes the leader that an operator has chosen a group's preferred leader.
     SetLeader {
-        /// The group, or from cluster version 6 on one of its lanes.
+        /// The group whose leader is set, or from cluster version 6 on one lane of a multi-leader group.
         group: GroupId,
         /// The new preferred leader.
         leader: NodeId,
@@ -110,7 +110,7 @@ impl Command {
         matches!(self.base(), Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
     }
 
-    /// Whether the command sets the leader of a lane other than lane 0, which requires cluster version 6.
+    /// Whether the command sets the leader of a multi-leader group's extra lane, which requires cluster version 6.
     pub const fn chooses_lane_leader(&self) -> bool {
         matches!(self, Self::SetLeader { group, .. } if group.lane() > 0)
     }
@@ -141,10 +141,10 @@ pub enum Refusal {
     /// The cluster would exceed its maximum number of groups.
     #[error("a cluster has at most {GROUPS_MAX} groups")]
     TooManyGroups,
-    /// More lanes than replicas were requested. A second lane led by the same node gains nothing.
+    /// More lanes (leaders per group) than replicas were requested. A node gains nothing from leading two lanes.
     #[error("{lanes} lanes, but a group would have {replicas} replicas: no more of them can lead")]
     TooManyLanes {
-        /// The requested number of lanes.
+        /// The requested number of lanes (leaders per group).
         lanes: usize,
         /// How many members a group would have.
         replicas: usize,
@@ -194,7 +194,7 @@ pub enum Refusal {
     #[error(
         "a group can have 1, 3, 5 or 7 replicas, each on one of the {nodes} nodes, but not {replicas}"
     )]
-    Replicas {
+    InvalidReplicaCount {
         /// The requested number of replicas.
         replicas: usize,
         /// The number of nodes that are neither draining nor replaced.
@@ -222,7 +222,7 @@ impl Refusal {
             Self::LongAddress { .. } => "give the node a shorter name",
             Self::AddressTaken { .. } => "see which of the two is to listen there",
             Self::TooFewNodes { .. } => "let another node join first: `sunstar start --join`",
-            Self::Replicas { .. } => {
+            Self::InvalidReplicaCount { .. } => {
                 "choose another number, or let nodes join: `sunstar start --join`"
             }
             Self::Recovering => "the log of the leader of g0 says which groups it waits for",

@@ -68,7 +68,7 @@ pub enum PlacementError {
         /// The preferred leader.
         node: NodeId,
     },
-    /// A lane has no listed group, follows a gap in the lane numbers, or has different members than its group.
+    /// A lane of a multi-leader group has no listed group, skips a lane number, or differs from its group's members.
     #[error("{0} is not where the group is that it is a lane of")]
     InvalidLane(GroupId),
     /// An unlisted node is marked as draining.

@@ -234,7 +234,7 @@ fn capped_percent(part: u64, whole: u64) -> u32 {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::gathering::tests::consolidated_master;
+    use crate::layout_owners::tests::consolidated_master;
 
     /// Returns the load of a node on its own machine, where random single-key commands saturate the core of g1.
     pub(crate) fn saturated_load(node: u32, smp: u32) -> NodeLoad {
@@ -245,7 +245,7 @@ pub(crate) mod tests {
     }
 
     /// Whether three saturated nodes should spread their slots, after `change` is applied to each load.
-    fn spreads(smp: u32, change: fn(&mut NodeLoad)) -> bool {
+    fn should_spread(smp: u32, change: fn(&mut NodeLoad)) -> bool {
         let mut loads: BTreeMap<_, _> =
             (1..=3_u32).map(|id| (NodeId(id.into()), saturated_load(id, smp))).collect();
         loads.values_mut().for_each(change);
@@ -255,40 +255,43 @@ pub(crate) mod tests {
 
     #[test]
     fn single_key_load_on_a_saturated_core_favours_spreading() {
-        assert!(spreads(2, |_| {}) && spreads(8, |_| {}) && spreads(64, |_| {}));
-        assert!(spreads(8, |it| it.cores[1].multi_slot = 200), "a few cross slots");
+        assert!(should_spread(2, |_| {}) && should_spread(8, |_| {}) && should_spread(64, |_| {}));
+        assert!(should_spread(8, |it| it.cores[1].multi_slot = 200), "a few cross slots");
         assert!(
-            spreads(8, |it| (it.cores[1].cpu, it.cores[1].queued) = (125_000, 800_000)),
+            should_spread(8, |it| (it.cores[1].cpu, it.cores[1].queued) = (125_000, 800_000)),
             "throttled"
         );
     }
 
     #[test]
     fn a_pipelined_command_costs_less_than_one_on_several_slots() {
-        assert!(spreads(8, |it| it.pipelined = 400), "the three gateways have 12 % together");
-        assert!(spreads(8, |it| it.pipelined = 700), "pipelines share their locks");
-        assert!(!spreads(8, |it| it.cores[1].multi_slot = 1_200));
+        assert!(should_spread(8, |it| it.pipelined = 400), "the three gateways have 12 % together");
+        assert!(should_spread(8, |it| it.pipelined = 700), "pipelines share their locks");
+        assert!(!should_spread(8, |it| it.cores[1].multi_slot = 1_200));
     }
 
     #[test]
     fn nothing_is_gained_where_the_core_is_not_the_limit() {
-        assert!(!spreads(8, |it| it.cores[1].cpu = 600_000), "not full");
-        assert!(!spreads(1, |_| {}), "every replica executes everything");
-        assert!(!spreads(8, |it| it.cores = vec![it.cores[1]; 8]), "all cores are full");
-        assert!(spreads(8, |it| it.spare_cpu = 2_000_000));
-        assert!(!spreads(8, |it| (it.spare_cpu, it.machine) = (2_000_000, 0)), "shared CPUs");
-        assert!(!spreads(8, |it| it.cores.clear()), "a report without cores");
+        assert!(!should_spread(8, |it| it.cores[1].cpu = 600_000), "not full");
+        assert!(!should_spread(1, |_| {}), "every replica executes everything");
+        assert!(!should_spread(8, |it| it.cores = vec![it.cores[1]; 8]), "all cores are full");
+        assert!(should_spread(8, |it| it.spare_cpu = 2_000_000));
+        assert!(!should_spread(8, |it| (it.spare_cpu, it.machine) = (2_000_000, 0)), "shared CPUs");
+        assert!(!should_spread(8, |it| it.cores.clear()), "a report without cores");
     }
 
     #[test]
     fn cross_slot_load_is_not_spread_for_any_core_count() {
         for smp in [2, 8, 64] {
-            assert!(!spreads(smp, |it| it.cores[1].multi_slot = 3_000));
-            assert!(!spreads(smp, |it| it.pipelined = 1_000));
-            assert!(!spreads(smp, |it| it.cores[1].repeats = 300), "a hot slot");
-            assert!(!spreads(smp, |it| it.cores[1].samples = 0), "one long command");
-            assert!(!spreads(smp, |it| it.cores[1].new_keys = 9_900), "an import");
-            assert!(!spreads(smp, |it| it.cores[1].new_bytes = 50 << 20), "of large collections");
+            assert!(!should_spread(smp, |it| it.cores[1].multi_slot = 3_000));
+            assert!(!should_spread(smp, |it| it.pipelined = 1_000));
+            assert!(!should_spread(smp, |it| it.cores[1].repeats = 300), "a hot slot");
+            assert!(!should_spread(smp, |it| it.cores[1].samples = 0), "one long command");
+            assert!(!should_spread(smp, |it| it.cores[1].new_keys = 9_900), "an import");
+            assert!(
+                !should_spread(smp, |it| it.cores[1].new_bytes = 50 << 20),
+                "of large collections"
+            );
         }
     }
 }

@@ -29,8 +29,8 @@ impl ShardMap {
     pub fn redirect_target(&self, slot: Slot, group: GroupId, epoch: u64) -> Option<GroupId> {
         let mut owner = self.group_of(slot);
         let mut named = Some(owner).filter(|&owner| owner != group);
-        let to_come = self.handovers().rev().take_while(|handover| handover.epoch > epoch);
-        for former in to_come.filter_map(|handover| handover.former_owner(slot)) {
+        let later = self.handovers().rev().take_while(|handover| handover.epoch > epoch);
+        for former in later.filter_map(|handover| handover.former_owner(slot)) {
             if owner == group {
                 named = Some(former);
             }
@@ -42,29 +42,30 @@ impl ShardMap {
     /// Returns the owner of `slot` before `group`, walking back from the current owner and visiting each listed group
     /// once. Returns `None` if `group` is the oldest recorded owner or not an owner.
     pub fn owner_before(&self, slot: Slot, group: GroupId) -> Option<GroupId> {
-        let formers = self.handovers().rev().filter_map(|handover| handover.former_owner(slot));
+        let former_owners =
+            self.handovers().rev().filter_map(|handover| handover.former_owner(slot));
         let mut named = BTreeSet::new();
-        let owners = std::iter::once(self.group_of(slot)).chain(formers);
+        let owners = std::iter::once(self.group_of(slot)).chain(former_owners);
         let owners = owners.filter(|&owner| self.group(owner).is_some() && named.insert(owner));
         owners.skip_while(|&owner| owner != group).nth(1)
     }
 
-    /// Like [`ShardMap::ranges`], but gives each slot its latest owner that satisfies `is_there`, since the previous
+    /// Like [`ShardMap::ranges`], but gives each slot its latest owner that satisfies `has_started`, since the previous
     /// owner serves a slot until a new group has started. Falls back to the newest owner.
-    pub fn serving_ranges(&self, is_there: impl Fn(GroupId) -> bool) -> Vec<SlotRange> {
+    pub fn serving_ranges(&self, has_started: impl Fn(GroupId) -> bool) -> Vec<SlotRange> {
         let listed = self.groups.iter().map(|info| info.id);
-        let there: BTreeSet<GroupId> = listed.filter(|&group| is_there(group)).collect();
-        if there.len() == self.groups.len() {
+        let started: BTreeSet<GroupId> = listed.filter(|&group| has_started(group)).collect();
+        if started.len() == self.groups.len() {
             return self.ranges();
         }
         let mut owners = self.owners().to_vec();
         for &(first, last, former) in self.handovers().rev().flat_map(|it| &it.ranges) {
             let run = &mut owners[usize::from(first)..=usize::from(last)];
-            let absent = run.iter_mut().filter(|owner| !there.contains(owner));
+            let absent = run.iter_mut().filter(|owner| !started.contains(owner));
             absent.for_each(|owner| *owner = former);
         }
         for (owner, newest) in owners.iter_mut().zip(self.owners()) {
-            if !there.contains(owner) {
+            if !started.contains(owner) {
                 *owner = *newest;
             }
         }
@@ -77,7 +78,7 @@ mod tests {
     use sunstar_base::{SLOT_COUNT, WallTime};
 
     use super::*;
-    use crate::gathering::tests::node_info;
+    use crate::layout_owners::tests::node_info;
     use crate::{Command, HANDOVERS_KEPT, Handover, Master, PlacementError};
 
     const SLOT: Slot = Slot::new(7).expect("a slot");
@@ -94,7 +95,7 @@ mod tests {
     }
 
     /// A model of one migrating slot and of the epoch that each group has reached.
-    struct Model {
+    struct MigrationModel {
         master: Master,
         epochs: Vec<u64>,
         owner: GroupId,
@@ -102,16 +103,16 @@ mod tests {
         holder_epoch: u64,
     }
 
-    impl Model {
+    impl MigrationModel {
         fn epoch(&self, group: GroupId) -> u64 {
             self.epochs[group.0 as usize - 1]
         }
 
         /// Returns the slot's owners before and in `epoch`.
         fn slot_owners(&self, epoch: u64) -> (GroupId, GroupId) {
-            let of = |epoch| self.master.map_at(epoch).map(|map| map.group_of(SLOT));
-            let is = of(epoch).expect("remembered");
-            (of(epoch - 1).unwrap_or(is), is)
+            let owner_at = |epoch| self.master.map_at(epoch).map(|map| map.group_of(SLOT));
+            let is = owner_at(epoch).expect("remembered");
+            (owner_at(epoch - 1).unwrap_or(is), is)
         }
 
         /// Advances a random group by one step, if it can proceed.
@@ -145,8 +146,12 @@ mod tests {
             let mut random = fastrand::Rng::with_seed(seed);
             let master = new_master();
             let owner = master.latest().group_of(SLOT);
-            let mut world =
-                Model { master, epochs: vec![1; GROUP_COUNT as usize], owner, holder_epoch: 1 };
+            let mut world = MigrationModel {
+                master,
+                epochs: vec![1; GROUP_COUNT as usize],
+                owner,
+                holder_epoch: 1,
+            };
             for _ in 0..100 {
                 if random.u32(0..4) == 0 && world.master.latest().epoch < 12 {
                     let slot = if random.u32(0..4) == 0 { OTHER_SLOT } else { SLOT };
@@ -155,9 +160,9 @@ mod tests {
                 world.advance_one_group(&mut random);
                 newest_is_wrong += u32::from(world.master.latest().group_of(SLOT) != world.owner);
                 for first in (1..=GROUP_COUNT).map(GroupId) {
-                    let (mut asked, mut hops) = (first, 0);
-                    while asked != world.owner {
-                        asked = world.redirect_from(asked);
+                    let (mut current, mut hops) = (first, 0);
+                    while current != world.owner {
+                        current = world.redirect_from(current);
                         hops += 1;
                         assert!(hops <= 13, "seed {seed}: from {first} in a circle");
                     }
@@ -191,7 +196,7 @@ mod tests {
         move_slot(&mut master, SLOT, 2);
         move_slot(&mut master, SLOT, 3);
         let parts = master.latest().to_parts();
-        let harms: [fn(&mut Vec<Handover>); 7] = [
+        let corruptions: [fn(&mut Vec<Handover>); 7] = [
             |list| list[1].epoch = 4,
             |list| list[0].epoch = 1,
             |list| list.swap(0, 1),
@@ -200,9 +205,9 @@ mod tests {
             |list| list[0].ranges[0] = (7, SLOT_COUNT, GroupId(1)),
             |list| list[0].ranges.push((7, 7, GroupId(1))),
         ];
-        for (place, harm) in harms.into_iter().enumerate() {
+        for (place, corrupt) in corruptions.into_iter().enumerate() {
             let mut parts = parts.clone();
-            harm(&mut parts.handovers);
+            corrupt(&mut parts.handovers);
             let refused = ShardMap::from_parts(parts);
             assert!(matches!(refused, Err(PlacementError::BadHandover(_))), "{place}: {refused:?}");
         }

@@ -11,35 +11,36 @@ use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
 use super::{Command, MapAmendment, Master, Policy, ShardMap};
 
 impl Master {
-    /// Returns the commands that replace the `stranded` groups, to be logged in a row. A group that is leaving gets no
-    /// successor.
+    /// Returns the commands that replace the `quorumless` groups, to be logged in a row. A group that is leaving gets
+    /// no successor.
     ///
     /// The caller must know that these groups hold no slots. `up`: the nodes that are up, ascending, with their incarnations.
     /// There are no commands if one of the groups owns slots, or too few nodes are up for a new group.
-    pub fn successors(&self, stranded: &[GroupId], up: &[(NodeId, Incarnation)]) -> Vec<Command> {
+    pub fn successors(&self, quorumless: &[GroupId], up: &[(NodeId, Incarnation)]) -> Vec<Command> {
         let (map, policy) = (self.latest(), self.policy());
-        let mut takers = policy.eligible_nodes(map);
-        let replicas = takers.len().min(policy.replicas.into());
-        takers.retain(|node| up.iter().any(|it| it.0 == *node) && !policy.away.contains(node));
-        if takers.len() < replicas || map.owning_groups().iter().any(|it| stranded.contains(it)) {
+        let mut targets = policy.eligible_nodes(map);
+        let replicas = targets.len().min(policy.replicas.into());
+        targets.retain(|node| up.iter().any(|it| it.0 == *node) && !policy.away.contains(node));
+        if targets.len() < replicas || map.owning_groups().iter().any(|it| quorumless.contains(it))
+        {
             return Vec::new();
         }
         let mut by_lanes = BTreeMap::<u16, u32>::new();
-        for &group in stranded.iter().filter(|it| !map.leaving.contains(it)) {
+        for &group in quorumless.iter().filter(|it| !map.leaving.contains(it)) {
             let lanes = map.lanes_of(group).take(replicas).map(|_| 1).sum();
             *by_lanes.entry(lanes).or_default() += 1;
         }
         let join = |(lanes, groups)| Command::Join { groups, lanes, incarnations: up.to_vec() };
         let plain = by_lanes.into_iter().map(join);
-        let plain = plain.chain([Command::Leave { groups: stranded.to_vec() }]);
-        let plain = plain.chain(stranded.iter().map(|&group| Command::Forget(group)));
+        let plain = plain.chain([Command::Leave { groups: quorumless.to_vec() }]);
+        let plain = plain.chain(quorumless.iter().map(|&group| Command::Forget(group)));
         let mut master = self.clone();
-        plain.filter_map(|command| master.apply_without_moves(command, &takers)).collect()
+        plain.filter_map(|command| master.apply_without_moves(command, &targets)).collect()
     }
 
-    /// Applies the command `plain`, amended to move nothing and to place new groups on the nodes `takers`. Returns the
-    /// amended command, unless it is rejected.
-    fn apply_without_moves(&mut self, plain: Command, takers: &[NodeId]) -> Option<Command> {
+    /// Applies the command `plain`, amended to move no slot or replica and to place new groups on the nodes `targets`.
+    /// Returns the amended command, unless it is rejected.
+    fn apply_without_moves(&mut self, plain: Command, targets: &[NodeId]) -> Option<Command> {
         let (before, mut draft) = (self.latest(), self.working_copy());
         draft.apply(&plain).ok()?;
         let mut wanted = draft.map.clone();
@@ -48,7 +49,7 @@ impl Master {
         for at in 0..wanted.groups.len() {
             match before.group(wanted.groups[at].id) {
                 Some(known) => wanted.groups[at].clone_from(known),
-                None => place_new_group(&mut wanted, at, self.policy(), takers)?,
+                None => place_new_group(&mut wanted, at, self.policy(), targets)?,
             }
         }
         let command = plain.with_amendment(MapAmendment::from_diff(&draft.map, &wanted));
@@ -56,17 +57,17 @@ impl Master {
     }
 }
 
-/// Spreads the new group at index `at` across zones, on the nodes in `takers` that hold the fewest earlier groups.
+/// Places the new group at index `at` across zones, on the nodes in `targets` that hold the fewest earlier groups.
 fn place_new_group(
     map: &mut ShardMap,
     at: usize,
     policy: &Policy,
-    takers: &[NodeId],
+    targets: &[NodeId],
 ) -> Option<()> {
     let (earlier, mut members) = (&map.groups[..at], Vec::new());
     let held = |node| earlier.iter().filter(|it| it.members.contains(&node)).count();
     while members.len() < map.groups[at].members.len() {
-        let free = takers.iter().copied().filter(|node| !members.contains(node));
+        let free = targets.iter().copied().filter(|node| !members.contains(node));
         let best = free.min_by_key(|&node| (policy.in_zone(&members, node, node), held(node)))?;
         members.push(best);
     }
@@ -82,7 +83,7 @@ mod tests {
     use sunstar_base::Slot;
 
     use super::*;
-    use crate::gathering::tests::node_info;
+    use crate::layout_owners::tests::node_info;
 
     #[test]
     fn group_replacement_moves_nothing_and_is_resumable() {
@@ -91,14 +92,14 @@ mod tests {
         let mut first = Master::new(map);
         let gather = Command::Move { slots: Slot::all().collect(), to: GroupId(1) };
         first.apply(&gather, WallTime(0)).unwrap();
-        let (up, stranded) =
+        let (up, quorumless) =
             ([1, 2, 3].map(|id| (NodeId(id), Incarnation(id))), [2, 4].map(GroupId));
         assert_eq!(first.successors(&[GroupId(1)], &up), [], "it owns slots");
-        assert_eq!(first.successors(&stranded, &up[..2]), [], "too few nodes are up");
+        assert_eq!(first.successors(&quorumless, &up[..2]), [], "too few nodes are up");
         for done in 0..=4 {
             let mut master = first.clone();
             for count in [done, usize::MAX] {
-                let mut left = stranded.to_vec();
+                let mut left = quorumless.to_vec();
                 left.retain(|&group| master.latest().group(group).is_some());
                 for command in master.successors(&left, &up).iter().take(count) {
                     master.apply(command, WallTime(0)).unwrap();
@@ -109,7 +110,7 @@ mod tests {
             assert_eq!(map.groups.len(), if done == 1 { 7 } else { 5 });
             assert_eq!(map.lanes.len(), map.groups.len());
             for info in map.all_groups() {
-                assert!(!stranded.contains(&info.id.base()));
+                assert!(!quorumless.contains(&info.id.base()));
                 match first.latest().group(info.id) {
                     Some(known) => assert_eq!(info, known),
                     None => assert_eq!(info.incarnations, up),

@@ -35,7 +35,7 @@ pub struct Change {
     pub ranges: Vec<SlotRange>,
     /// The nodes that were added, removed or given new addresses.
     pub nodes: ListDiff<NodeInfo, NodeId>,
-    /// The data groups and lanes that were added, removed or modified.
+    /// The data groups, and lanes of multi-leader groups, that were added, removed or modified.
     pub groups: ListDiff<GroupInfo, GroupId>,
     /// The meta group's previous entry, if it changed.
     pub old_meta_group: Option<GroupInfo>,
@@ -177,11 +177,11 @@ impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
     fn from_lists(before: &[T], after: &[T], id: impl Fn(&T) -> K) -> Self {
         let find = |list: &[T], key: K| list.binary_search_by_key(&key, &id).ok();
         let is_new = |key: &K| find(before, *key).is_none();
-        let is_otherwise =
+        let is_changed =
             |item: &&T| find(after, id(item)).is_none_or(|place| after[place] != **item);
         Self {
             new: after.iter().map(&id).filter(is_new).collect(),
-            old_items: before.iter().filter(is_otherwise).cloned().collect(),
+            old_items: before.iter().filter(is_changed).cloned().collect(),
         }
     }
 

@@ -88,7 +88,7 @@ fn initial_groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
     infos
 }
 
-/// Returns the additional lanes needed for each group to have `count`, ascending by ID.
+/// Returns the extra lanes (Raft logs) that give each group `count` leaders, ascending by ID.
 fn initial_lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
     let numbered = |lane| {
         groups.iter().map(move |group| GroupInfo { id: group.id.with_lane(lane), ..group.clone() })

@@ -25,17 +25,17 @@ pub enum Layout {
     Gathered,
     /// An operator gathered the slots in few groups permanently.
     Pinned,
-    /// Gathered slots were spread just enough to fill the nodes evenly. Only release 0.1.3 does this.
+    /// Slots kept in few groups were spread just enough to fill the nodes evenly. Only release 0.1.3 does this.
     Widened,
-    /// Gathered slots were moved automatically to balance bytes or load.
+    /// Slots kept in few groups were moved automatically to balance memory or load.
     Balanced,
     /// An operator spread the slots over all groups.
     Spread,
     /// The slots were spread over all groups because a core was saturated.
     Outgrown {
-        /// See [`Forecast::busy_percent`](super::Forecast::busy_percent).
+        /// The busiest core's utilization: [`Forecast::busy_percent`](super::Forecast::busy_percent).
         busy_percent: u32,
-        /// See [`Forecast::throughput_percent`](super::Forecast::throughput_percent).
+        /// The predicted relative throughput: [`Forecast::throughput_percent`](super::Forecast::throughput_percent).
         throughput_percent: u32,
     },
 }

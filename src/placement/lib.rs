@@ -10,7 +10,7 @@
 //!
 //! A first start has no shard master yet: every node computes the same [`ShardMap::initial`] from the same list of
 //! nodes. Every later map is made by the [`Master`], the state of the meta group, which applies one command to the
-//! previous map. Most commands come from an operator. The [`Planner`] changes the [`Layout`] by itself, and the
+//! previous map. Most commands come from an operator. The [`LayoutPlanner`] changes the [`Layout`] by itself, and the
 //! [`Supervisor`] repairs and balances as the [`Policy`] lets it. Only the supervisor knows sizes and which nodes are
 //! up, so every change passes it before it is logged, and may get a [`MapAmendment`] there.
 
@@ -23,14 +23,14 @@ mod draft;
 mod error;
 mod forecast;
 mod former_owners;
-mod gathering;
 mod group_replacement;
 mod handovers;
 mod history;
 mod initial;
 mod layout;
+mod layout_owners;
+mod layout_planner;
 mod master;
-mod planner;
 mod planning;
 mod policy;
 mod ranges;
@@ -43,9 +43,9 @@ mod transition;
 pub use amendment::{AmendedGroup, MapAmendment};
 pub use bounds::{DEFAULT_REPLICAS, FIRST_EPOCH, GROUPS_MAX, META};
 pub use catalogue::{
-    BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupFailure, BackupName,
-    BackupRunner, BackupStatus, Catalogue, CatalogueChange, Criteria, RESTORING_ERROR, Schedule,
-    Stage, StoredBackup, format_duration, has_ignored_suffix,
+    BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupFailure, BackupFilter,
+    BackupName, BackupRunner, BackupStage, BackupStatus, Catalogue, CatalogueChange,
+    RESTORING_ERROR, Schedule, StoredBackup, format_duration, has_ignored_suffix,
 };
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;
@@ -53,16 +53,16 @@ pub use forecast::{CoreLoad, Forecast, NodeLoad};
 pub use handovers::{HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, Handover};
 pub use history::{Change, HISTORY_ITEMS_MAX, ListDiff};
 pub use layout::Layout;
+pub use layout_planner::LayoutPlanner;
 pub use master::{Master, MasterParts};
-pub use planner::Planner;
 pub use planning::{
-    BackupWork, GroupUsage, Mismatch, NodeState, PlanStatus, RangeUsage, Request, Supervisor,
-    Verdict, View, Violation, mebibytes,
+    BackupWork, GroupUsage, MasterView, MemberMismatch, NodeState, PlanStatus, RangeUsage, Request,
+    SafetyViolation, Supervisor, Verdict, mebibytes,
 };
-pub use policy::{Overrides, Policy, PolicyChange, REPLICA_COUNTS, ZoneExposure, check_zone};
+pub use policy::{Overrides, Policy, PolicyChange, REPLICA_COUNTS, ZoneLossImpact, check_zone};
 pub use ranges::SlotRange;
 pub use reconciliation::{HeldRange, LostSlots, Reconciliation, SlotInventory, State, slots_text};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap};
 pub use step::{Action, Step};
-pub use tasks::Tasks;
+pub use tasks::NodeTasks;
 pub use transition::SlotTransition;

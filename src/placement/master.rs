@@ -43,19 +43,19 @@ pub struct Master {
 /// The unvalidated fields of a `Master`, as received from another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterParts {
-    /// See [`Master::latest`].
+    /// The latest shard map; see [`Master::latest`].
     pub map: MapParts,
-    /// See [`Master::history`].
+    /// The retained changes of the shard map, oldest first; see [`Master::history`].
     pub history: Vec<Change>,
-    /// See [`Master::next_group`].
+    /// The lowest group ID that has never been used; see [`Master::next_group`].
     pub next_group: GroupId,
-    /// See [`Master::users`].
+    /// The cluster's user table; see [`Master::users`].
     pub users: UserTable,
-    /// See [`Master::pending_recovery`].
+    /// The groups declared lost by an unfinished quorum recovery; see [`Master::pending_recovery`].
     pub recovery: Option<Vec<GroupId>>,
-    /// See [`Master::policy`].
+    /// The placement policy; see [`Master::policy`].
     pub policy: Policy,
-    /// See [`Master::catalogue`].
+    /// The list of backups and their schedule; see [`Master::catalogue`].
     pub catalogue: Catalogue,
 }
 
@@ -175,8 +175,8 @@ impl Master {
         }
         let mut before = if newest.epoch > self.map.epoch { newest } else { self.map.clone() };
         before.epoch = epoch - 1;
-        let formers = before.handovers().flat_map(|it| &it.ranges).map(|run| run.2);
-        let known = before.groups.iter().map(|info| info.id).chain(formers);
+        let former_owners = before.handovers().flat_map(|it| &it.ranges).map(|run| run.2);
+        let known = before.groups.iter().map(|info| info.id).chain(former_owners);
         let next_group = known.map(|id| GroupId(id.0 + 1)).fold(self.next_group, GroupId::max);
         let mut draft = MapDraft::new(before.clone(), next_group, self.policy.clone());
         draft.remove_lost_groups(abandoned)?;

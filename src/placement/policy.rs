@@ -78,7 +78,7 @@ pub struct PolicyChange {
 /// The impact that the loss of one zone would have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ZoneExposure {
+pub struct ZoneLossImpact {
     /// The zone's name.
     pub zone: String,
     /// The nodes in the zone.
@@ -178,18 +178,18 @@ impl Policy {
 
     /// Returns the members in the preferred leader zone, or all members if none is in it.
     pub(super) fn electable_members(&self, members: &[NodeId]) -> Vec<NodeId> {
-        let is_there = |node: &NodeId| self.zones.get(node) == Some(&self.leader_zone);
-        let there: Vec<_> = members.iter().copied().filter(is_there).collect();
-        if there.is_empty() { members.to_vec() } else { there }
+        let is_in_zone = |node: &NodeId| self.zones.get(node) == Some(&self.leader_zone);
+        let in_zone: Vec<_> = members.iter().copied().filter(is_in_zone).collect();
+        if in_zone.is_empty() { members.to_vec() } else { in_zone }
     }
 
     /// Whether `group` is exempt from balancing, because it is pinned or was placed manually.
-    pub(super) fn is_fixed(&self, group: GroupId) -> bool {
+    pub(super) fn skips_balancing(&self, group: GroupId) -> bool {
         self.pinned.contains(&group) || self.handled.contains(&group)
     }
 
     /// Computes the impact of losing each zone in addition to the `down` nodes, using the members in `map`.
-    pub fn zone_exposures(&self, map: &ShardMap, down: &[NodeId]) -> Vec<ZoneExposure> {
+    pub fn zone_exposures(&self, map: &ShardMap, down: &[NodeId]) -> Vec<ZoneLossImpact> {
         let counts = if self.zones.is_empty() { BTreeMap::new() } else { map.slot_counts() };
         let groups = map.all_groups().filter(|it| it.id.lane() == 0);
         let groups =
@@ -202,7 +202,7 @@ impl Policy {
         &self,
         groups: &[(GroupId, &[NodeId], u16)],
         down: &[NodeId],
-    ) -> Vec<ZoneExposure> {
+    ) -> Vec<ZoneLossImpact> {
         let mut zones = BTreeMap::<&String, Vec<NodeId>>::new();
         for (&node, zone) in &self.zones {
             zones.entry(zone).or_default().push(node);
@@ -214,7 +214,7 @@ impl Policy {
             });
             let slots = stopped.clone().map(|it| u32::from(it.2)).sum();
             let stops = stopped.map(|it| it.0).collect();
-            ZoneExposure { zone: zone.clone(), nodes, stops, slots }
+            ZoneLossImpact { zone: zone.clone(), nodes, stops, slots }
         };
         zones.into_iter().map(exposure).collect()
     }

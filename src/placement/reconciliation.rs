@@ -99,11 +99,12 @@ impl Reconciliation {
             }
         }
         let runs_where = |is_wanted: fn(Option<SlotCopy>) -> bool| {
-            let keeper = |(slot, &claim): (Slot, &Option<SlotCopy>)| {
-                let keeper = claim.map_or(map.group_of(slot), |claim| claim.group);
-                if is_wanted(claim) { keeper } else { META }
+            let pick_owner = |(slot, &claim): (Slot, &Option<SlotCopy>)| {
+                let pick_owner = claim.map_or(map.group_of(slot), |claim| claim.group);
+                if is_wanted(claim) { pick_owner } else { META }
             };
-            let mut runs = owner_ranges(&Slot::all().zip(&newest).map(keeper).collect::<Vec<_>>());
+            let mut runs =
+                owner_ranges(&Slot::all().zip(&newest).map(pick_owner).collect::<Vec<_>>());
             runs.retain(|run| run.2 != META);
             runs
         };
@@ -122,8 +123,8 @@ impl Reconciliation {
 
     /// Records `slots` in [`LostSlots::partly_applied`].
     pub fn set_partly_applied(&mut self, slots: &SlotSet) {
-        let keeper = |slot| if slots.contains(slot) { self.owner_of(slot) } else { META };
-        self.losses.partly_applied = owner_ranges(&Slot::all().map(keeper).collect::<Vec<_>>());
+        let owner_of = |slot| if slots.contains(slot) { self.owner_of(slot) } else { META };
+        self.losses.partly_applied = owner_ranges(&Slot::all().map(owner_of).collect::<Vec<_>>());
         self.losses.partly_applied.retain(|run| run.2 != META);
     }
 }
@@ -159,13 +160,9 @@ pub fn slots_text(runs: impl IntoIterator<Item = (u16, u16)>) -> String {
 
 impl std::fmt::Display for LostSlots {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [doubted, emptied, torn] =
-            [&self.maybe_stale, &self.emptied_slots, &self.partly_applied]
-                .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
-        write!(
-            f,
-            "slots that may have lost writes: {doubted}; slots that lost all data: {emptied}"
-        )?;
+        let [stale, emptied, torn] = [&self.maybe_stale, &self.emptied_slots, &self.partly_applied]
+            .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
+        write!(f, "slots that may have lost writes: {stale}; slots that lost all data: {emptied}")?;
         if !self.partly_applied.is_empty() {
             write!(f, "; slots of transactions that may be left in part: {torn}")?;
         }
@@ -177,7 +174,7 @@ impl std::fmt::Display for LostSlots {
 mod tests {
 
     use super::*;
-    use crate::gathering::tests::node_info;
+    use crate::layout_owners::tests::node_info;
 
     /// Returns the owner of slot 7 and whether it may be stale, given the copies of g2 (recovered) and g3.
     fn reconcile_slot(copies: [Option<(State, u64)>; 2]) -> (u32, bool) {

@@ -86,23 +86,23 @@ pub struct ShardMap {
 /// The unvalidated fields of a shard map, as received from another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapParts {
-    /// See [`ShardMap::epoch`].
+    /// The map's version; see [`ShardMap::epoch`].
     pub epoch: u64,
     /// The nodes, in any order.
     pub nodes: Vec<NodeInfo>,
-    /// See [`ShardMap::meta`].
+    /// The shard master's own group; see [`ShardMap::meta`].
     pub meta: GroupInfo,
-    /// The data groups and lanes, in any order.
+    /// The data groups and the extra lanes of multi-leader groups, in any order.
     pub groups: Vec<GroupInfo>,
     /// The draining nodes, in any order.
     pub draining: Vec<NodeId>,
     /// The leaving groups, in any order.
     pub leaving: Vec<GroupId>,
-    /// See [`ShardMap::layout`].
+    /// How the slots are distributed over groups; see [`ShardMap::layout`].
     pub layout: Layout,
     /// The slot ranges as in [`ShardMap::ranges`], in any order.
     pub ranges: Vec<SlotRange>,
-    /// See [`ShardMap::handovers`].
+    /// The slot moves of recent epochs; see [`ShardMap::handovers`].
     pub handovers: Vec<Handover>,
 }
 
@@ -154,7 +154,7 @@ impl ShardMap {
         MapParts { epoch, nodes, meta, groups, draining, leaving, layout, ranges, handovers }
     }
 
-    /// The groups that may own slots, and all lanes; ascending.
+    /// Returns the data groups and the extra lanes of multi-leader groups, ascending by ID.
     pub(super) fn groups_and_lanes(&self) -> Vec<GroupInfo> {
         self.groups.iter().chain(&self.lanes).cloned().collect()
     }
@@ -202,7 +202,7 @@ impl ShardMap {
         Some(&list[position])
     }
 
-    /// Returns the meta group or a data group. Lanes are excluded, because they follow their groups.
+    /// Returns the meta group or a data group, but no lane of a multi-leader group, since lanes follow their group.
     pub(super) fn group_mut(&mut self, id: GroupId) -> Option<&mut GroupInfo> {
         let position = self.groups.binary_search_by_key(&id, |group| group.id).ok();
         if id == META { Some(&mut self.meta) } else { Some(&mut self.groups[position?]) }
@@ -225,7 +225,7 @@ impl ShardMap {
 
     /// Returns the lanes of a group, starting with lane 0, which is the group itself.
     pub fn lanes_of(&self, group: GroupId) -> impl Iterator<Item = GroupId> {
-        // Lanes are numbered without gaps.
+        // A multi-leader group's lanes are numbered without gaps, so stop at the first missing one.
         let others = (1..GroupId::LANES_MAX).map(move |lane| group.with_lane(lane));
         std::iter::once(group).chain(others.take_while(|lane| self.group(*lane).is_some()))
     }
@@ -323,7 +323,7 @@ pub(super) fn node_ids(nodes: &[NodeInfo]) -> BTreeSet<NodeId> {
     nodes.iter().map(|node| node.id).collect()
 }
 
-/// Validates and sorts `groups`, and splits them into data groups and lanes.
+/// Validates and sorts `groups`, and splits them into data groups and the extra lanes of multi-leader groups.
 pub(super) fn checked_groups(
     mut groups: Vec<GroupInfo>,
     nodes: &[NodeInfo],
@@ -346,7 +346,7 @@ pub(super) fn checked_groups(
     }
     let lanes = groups.split_off(groups.partition_point(|group| group.id.lane() == 0));
     let is_with_its_group = |lane: &&GroupInfo| {
-        // This is the ID of the preceding lane. For lane 1 it is the group itself.
+        // Compute the ID of the multi-leader group's preceding lane. For lane 1, that is the group's own ID.
         let before = GroupId(lane.id.0 - GroupId::END.0);
         let is_before = |list: &[GroupInfo]| {
             let found = list.binary_search_by_key(&before, |group| group.id);
@@ -377,8 +377,8 @@ pub(super) fn check_members(
     }
     group.incarnations.cold_sort();
     group.incarnations.dedup_by_key(|named| named.0);
-    let stranger = |named: &&(NodeId, Incarnation)| !group.founders.contains(&named.0);
-    if let Some(&(node, _)) = group.incarnations.iter().find(stranger) {
+    let is_not_founder = |named: &&(NodeId, Incarnation)| !group.founders.contains(&named.0);
+    if let Some(&(node, _)) = group.incarnations.iter().find(is_not_founder) {
         return Err(PlacementError::NotAFounder { group: group.id, node });
     }
     if !group.members.contains(&group.preferred_leader) {

@@ -6,7 +6,7 @@ use sunstar_base::NodeId;
 /// Blocking tasks that the shard master assigns to a node's background threads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Tasks {
+pub struct NodeTasks {
     /// The nodes to readmit with their new data directories.
     pub readmit: Vec<NodeId>,
     /// The location below which to take a backup.
@@ -19,7 +19,7 @@ pub struct Tasks {
     pub delete: Vec<String>,
 }
 
-impl Tasks {
+impl NodeTasks {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -40,7 +40,7 @@ mod tests {
 
     use super::*;
     use crate::Master;
-    use crate::gathering::tests::node_info;
+    use crate::layout_owners::tests::node_info;
     use crate::master::tests::join;
 
     #[test]
@@ -49,18 +49,18 @@ mod tests {
         let before = master.latest().clone();
         master.apply(&join(1, 1), WallTime(0)).expect("accepted");
         let after = master.latest();
-        let of = |group| SlotTransition::between_maps(&before, after, GroupId(group));
-        assert_eq!(of(4).gained.len(), 4096);
-        assert_eq!(of(4).lost, []);
+        let transition_of = |group| SlotTransition::between_maps(&before, after, GroupId(group));
+        assert_eq!(transition_of(4).gained.len(), 4096);
+        assert_eq!(transition_of(4).lost, []);
         for group in 1..=3 {
-            let transition = of(group);
+            let transition = transition_of(group);
             assert_eq!(transition.gained, []);
             assert!(transition.lost.iter().all(|&(_, to)| to == GroupId(4)));
             let (from, lost) = (GroupId(group), transition.lost);
-            let taken = of(4).gained.into_iter().filter(|&(_, was)| was == from);
+            let taken = transition_of(4).gained.into_iter().filter(|&(_, was)| was == from);
             assert!(taken.map(|(slot, _)| slot).eq(lost.into_iter().map(|(slot, _)| slot)));
         }
         assert!(SlotTransition::between_maps(after, after, GroupId(1)).is_empty());
-        assert!(of(0).is_empty(), "the meta group owns no slots");
+        assert!(transition_of(0).is_empty(), "the meta group owns no slots");
     }
 }

@@ -66,8 +66,8 @@ impl Raft {
         if !self.is_admissible(&message) {
             return;
         }
-        if let Some(identity) = &mut self.id_source {
-            identity.observe_message(now, &message);
+        if let Some(id_source) = &mut self.id_source {
+            id_source.observe_message(now, &message);
         }
         self.record_contact(now, message.from);
         self.wake(now);
@@ -144,7 +144,7 @@ impl Raft {
                     round,
                     commit_index,
                     lease_duration: promised,
-                    time: clock,
+                    follower_time: clock,
                     quorum_excluded: provisional,
                 };
                 self.handle_heartbeat_response(now, from, ack, output);
@@ -164,7 +164,7 @@ impl Raft {
                 self.handle_propose_response(now, from, request, result, output);
             }
             MessageBody::WhoLeads => self.announce_leadership(now, from, output),
-            MessageBody::Survey { request } => self.report_state(from, request, output),
+            MessageBody::Survey { request } => self.answer_recovery_query(from, request, output),
             MessageBody::SurveyResponse { request, standing } => {
                 self.handle_recovery_response(now, from, term, request, standing, output);
             }
@@ -202,7 +202,7 @@ impl Raft {
             }
             _ => return,
         };
-        output.messages_after_durable.push(self.message(message.from, body));
+        output.messages_after_durable.push(self.build_message(message.from, body));
     }
 
     /// Records a message's sender if it is not a member.
@@ -235,8 +235,8 @@ impl Raft {
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(term >= last_term, "term {term}, but an entry of {last_term}");
         let vote = self.hard_state.vote;
-        let follows = matches!(self.role, Role::Follower(_));
-        assert!(follows || !self.may_have_lost_data(), "{:?} in doubt", self.role.kind());
+        let is_follower = matches!(self.role, Role::Follower(_));
+        assert!(is_follower || !self.may_have_lost_data(), "{:?} in doubt", self.role.kind());
         match &self.role {
             Role::Follower(follower) => {
                 assert_ne!(follower.leader, Some(self.config.node), "follows itself");
@@ -250,8 +250,8 @@ impl Raft {
     fn check_leader_invariants(&self, leader: &Leader) {
         let last = self.log.last_index();
         assert!(leader.durable_index <= last, "durable {}, last {last}", leader.durable_index);
-        let wanted = self.replication_targets();
-        assert!(leader.peers.iter().map(|peer| peer.node).eq(wanted), "a progress per member");
+        let targets = self.replication_targets();
+        assert!(leader.peers.iter().map(|peer| peer.node).eq(targets), "a progress per member");
         for peer in &leader.peers {
             peer.check_invariants(last);
         }

@@ -38,9 +38,9 @@ impl Raft {
                 let round = leader.reads.awaited_round();
                 let interval = self.config.heartbeat_interval;
                 let due = leader.peers.iter().map(|peer| peer.heartbeat_due(interval, round));
-                let given_up = leader.transfer.map_or(NEVER, |transfer| transfer.deadline);
+                let transfer_deadline = leader.transfer.map_or(NEVER, |transfer| transfer.deadline);
                 let due = due.chain(self.reads_late_at());
-                due.fold(self.quorum_deadline(leader).min(given_up), Time::min)
+                due.fold(self.quorum_deadline(leader).min(transfer_deadline), Time::min)
             }
         }
     }
@@ -102,8 +102,8 @@ impl Raft {
 
 /// Returns when the leader must step down unless more responses arrive (thesis, section 6.2).
 fn quorum_deadline(config: &RaftConfig, members: &Configuration, leader: &Leader) -> Time {
-    let silence_matters = config.check_quorum && !config.has_bug(Bug::SilenceKeepsTheLeader);
-    if !silence_matters || leader.quiescent {
+    let checks_quorum = config.check_quorum && !config.has_bug(Bug::SilenceKeepsTheLeader);
+    if !checks_quorum || leader.quiescent {
         return NEVER;
     }
     let last_contact = |node| {
@@ -112,6 +112,7 @@ fn quorum_deadline(config: &RaftConfig, members: &Configuration, leader: &Leader
         }
         leader.peer(node).map_or(Time::default(), |peer: &Progress| peer.last_contact)
     };
-    quorum::reached(members, last_contact)
-        .map_or(NEVER, |heard| heard + config.election_timeout + leader.check_quorum_grace)
+    quorum::quorum_value(members, last_contact).map_or(NEVER, |contact_at| {
+        contact_at + config.election_timeout + leader.check_quorum_grace
+    })
 }

@@ -55,7 +55,7 @@ pub use driver::events::Events;
 pub use driver::exports::ExportMode;
 pub use driver::handle::{Handle, HostHandle};
 pub use driver::host::Host;
-pub use driver::inlet::Pending;
+pub use driver::remote_calls::Pending;
 pub use driver::server::Server;
 pub use futures_lite::future::block_on;
 pub use glommio;

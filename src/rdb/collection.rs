@@ -6,7 +6,9 @@ use std::iter;
 use sunstar_meter::append_with_yields;
 
 use crate::input::Input;
-use crate::{CollectionSummary, Element, Error, StreamId, StreamState, Value, fields, packed};
+use crate::{
+    CollectionSummary, Element, Error, StreamId, StreamState, Value, expiring_hash, packed,
+};
 
 /// The type of a collection. The numbers are the codes of the encodings that are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +90,7 @@ impl Collection {
     /// Adds `by_ms` to all field expiry times, clamped to the range that Redis accepts.
     pub fn shift_deadlines(&mut self, by_ms: i64) {
         for deadline in &mut self.deadlines {
-            *deadline = fields::shifted_deadline(*deadline, by_ms);
+            *deadline = expiring_hash::shifted_deadline(*deadline, by_ms);
         }
     }
 

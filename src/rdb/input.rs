@@ -66,9 +66,9 @@ impl<R: Read> Input<R> {
         self.string_up_to(self.string_bytes_max)
     }
 
-    /// Returns the size limit of a packed encoding: `usual` bytes, or more if the longest element needs it.
-    pub(crate) fn packed_bytes_max(&self, usual: usize) -> usize {
-        usual.max(self.string_bytes_max + VALUE_MAX)
+    /// Returns the size limit of a packed encoding: `default` bytes, or more if the longest element needs it.
+    pub(crate) fn packed_bytes_max(&self, default: usize) -> usize {
+        default.max(self.string_bytes_max + VALUE_MAX)
     }
 
     /// Reads a score stored as text, as in the oldest sorted set encoding.
@@ -141,7 +141,7 @@ impl<R: Read> Input<R> {
 
     fn decompress(&mut self, stored: u64, length: usize) -> Result<Vec<u8>, Error> {
         const INVALID_LZF: Error = Error::Invalid("compressed string");
-        // At worst, LZF spends a control byte on each literal.
+        // Limit the input to twice the output, because at worst LZF adds one control byte per literal byte.
         let stored = self.read_bytes(checked_length(stored, 2 * length).ok_or(INVALID_LZF)?)?;
         if length > stored.len().saturating_mul(LZF_EXPANSION_MAX) {
             return Err(INVALID_LZF);

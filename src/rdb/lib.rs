@@ -15,26 +15,26 @@
 
 mod collection;
 mod error;
-mod fields;
-mod groups;
+mod expiring_hash;
 mod input;
-mod outline;
 mod output;
 mod packed;
 pub mod payload;
 mod reader;
 mod stream;
 mod stream_id;
+mod stream_state;
+mod summary;
 mod value;
 mod writer;
 
 pub use collection::{Collection, Type};
 pub use error::Error;
-pub use fields::shifted_deadline;
-pub use groups::{Consumer, ConsumerGroup, PendingEntry, StreamState};
-pub use outline::{CollectionSummary, Element};
+pub use expiring_hash::shifted_deadline;
 pub use reader::{Item, Reader, Record};
 pub use stream_id::StreamId;
+pub use stream_state::{Consumer, ConsumerGroup, PendingEntry, StreamState};
+pub use summary::{CollectionSummary, Element};
 pub use value::{TypeName, Value};
 pub use writer::{CollectionWriter, Writer};
 
@@ -62,9 +62,9 @@ mod code {
     pub(crate) const TYPE_STRING: u8 = 0;
     /// The highest known type code.
     pub(crate) const TYPE_ARRAY: u8 = 28;
-    /// Valkey's meaning of opcode 243.
+    /// The opcode of an unfinished slot import in Valkey. Redis uses the same number for key metadata.
     pub(crate) const OP_SLOT_IMPORT: u8 = 243;
-    /// Redis' meaning of opcode 243.
+    /// The opcode of a key's module metadata in Redis. Valkey uses the same number for slot imports.
     pub(crate) const OP_KEY_METADATA: u8 = 243;
     pub(crate) const OP_SLOT_INFO: u8 = 244;
     pub(crate) const OP_FUNCTIONS: u8 = 245;

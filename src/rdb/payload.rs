@@ -7,12 +7,12 @@ use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_base::{ClusterVersion, Rules};
 use sunstar_meter::{self as meter, YIELD_CHUNK_BYTES};
 
-use crate::groups::STREAM_V5;
 use crate::input::Input;
 use crate::output::{push_length, push_string};
+use crate::stream_state::STREAM_V5;
 use crate::{
-    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, fields,
-    packed, value,
+    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code,
+    expiring_hash, packed, value,
 };
 
 /// The maximum number of bytes that a payload adds to its string: type, length, version and checksum.
@@ -57,7 +57,7 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
     outline.write_end(code, state, &mut payload);
     let version = match code {
         STREAM_V5 => REDIS_8_8,
-        fields::REDIS_HASH_TYPE => REDIS_7_4,
+        expiring_hash::REDIS_HASH_TYPE => REDIS_7_4,
         _ => VERSION,
     };
     append_versioned_footer(payload, version)
@@ -65,7 +65,7 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
 
 /// Returns whether a payload from [`dump_collection`] has expiring hash fields.
 pub fn has_deadlines(payload: &[u8]) -> bool {
-    payload.first() == Some(&fields::REDIS_HASH_TYPE)
+    payload.first() == Some(&expiring_hash::REDIS_HASH_TYPE)
 }
 
 fn append_footer(payload: Vec<u8>) -> Vec<u8> {
@@ -167,13 +167,13 @@ pub fn encode_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> 
 /// # Errors
 /// As for [`read_legacy`], with the RDB version of Redis 8.8 as the maximum.
 pub fn read_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
-    let (mut input, mut sources, mut room) =
+    let (mut input, mut sources, mut budget) =
         (Input::new(verify_footer(payload, REDIS_8_8)?.0), Vec::new(), VALUE_MAX);
     while let Ok(code) = input.read_byte() {
         let source =
-            input.string_up_to(room)?.filter(|it| code == code::OP_FUNCTIONS && !it.is_empty());
+            input.string_up_to(budget)?.filter(|it| code == code::OP_FUNCTIONS && !it.is_empty());
         let source = source.ok_or(Error::Invalid("library"))?;
-        room = room.saturating_sub(source.len());
+        budget = budget.saturating_sub(source.len());
         sources.push(source);
     }
     Ok(sources)

@@ -93,7 +93,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Returns the file's RDB version if it is newer than all known versions.
-    pub fn newer_version(&self) -> Option<u16> {
+    pub fn unknown_version(&self) -> Option<u16> {
         (self.version > REDIS_8_8 && self.version != VALKEY_VERSION).then_some(self.version)
     }
 

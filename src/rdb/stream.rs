@@ -15,7 +15,7 @@ use sunstar_base::limits::VALUE_MAX;
 use crate::input::Input;
 use crate::output::{Output, push_string};
 use crate::packed::{self, Listpack};
-use crate::{Collection, Element, Error, StreamId, Type, TypeName, Value, groups};
+use crate::{Collection, Element, Error, StreamId, Type, TypeName, Value, stream_state};
 
 // The flags of a stream entry.
 const FLAG_DELETED: u64 = 1;
@@ -53,10 +53,10 @@ pub(crate) fn read_stream(
     }
     let (length, last) = (input.read_len()?, StreamId::new(input.read_len()?, input.read_len()?));
     if input.rules.has_consumer_groups() {
-        let room = total_bytes_max.saturating_sub(decoder.stream.size());
-        match groups::read_stream_state(input, code, length, room)? {
+        let budget = total_bytes_max.saturating_sub(decoder.stream.size());
+        match stream_state::read_stream_state(input, code, length, budget)? {
             Some(mut state) => {
-                if code == groups::STREAM_V1 && input.rules.estimates_entries_read() {
+                if code == stream_state::STREAM_V1 && input.rules.estimates_entries_read() {
                     let first =
                         decoder.stream.elements().nth(1).map(|[id, _]| StreamId::from_bytes(id));
                     for group in &mut state.groups {
@@ -68,7 +68,7 @@ pub(crate) fn read_stream(
             }
             None => decoder.is_too_large = true,
         }
-    } else if groups::skip_stream_state(input, code)? > 0 {
+    } else if stream_state::skip_stream_state(input, code)? > 0 {
         return Ok(Value::Unsupported(TypeName("stream with consumer groups".to_owned())));
     }
     let Decoder { mut stream, last_entry_id, is_too_large: false, .. } = decoder else {

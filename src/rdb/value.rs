@@ -5,7 +5,7 @@ use std::io::Read;
 
 use crate::collection::{self, Collection};
 use crate::input::Input;
-use crate::{Error, VALKEY_VERSION, code, fields, is_redis_8, stream};
+use crate::{Error, VALKEY_VERSION, code, expiring_hash, is_redis_8, stream};
 use LayoutField::{Bytes, Lengths, Repeated, Text};
 
 /// A key's decoded value.
@@ -61,7 +61,7 @@ pub(crate) fn read_value(
     match code {
         code::TYPE_STRING => Ok(input.read_string()?.map_or(Value::TooLarge, Value::String)),
         22..=25 if input.rules.has_expiring_fields() => {
-            fields::read_expiring_hash(input, code, version, size_max)
+            expiring_hash::read_expiring_hash(input, code, version, size_max)
         }
         15 | 19 | 21 => stream::read_stream(input, code, size_max),
         26 | 27 if is_redis_8(version) => stream::read_stream(input, code, size_max),

@@ -2,9 +2,11 @@
 
 use std::io::{self, Read, Seek, Write};
 
-use crate::groups::{STREAM_V3, STREAM_V5};
 use crate::output::{Output, push_length, push_string};
-use crate::{CRC, Collection, CollectionSummary, Digest, Element, StreamState, code, fields};
+use crate::stream_state::{STREAM_V3, STREAM_V5};
+use crate::{
+    CRC, Collection, CollectionSummary, Digest, Element, StreamState, code, expiring_hash,
+};
 
 /// A buffered writer of RDB version 9, which Redis 5 and later and every Valkey can load.
 pub struct Writer<W> {
@@ -120,10 +122,10 @@ impl<W: Write> Writer<W> {
         expiry_ms: Option<i64>,
     ) -> CollectionWriter<'a, W> {
         let (type_code, header) = match summary.type_code(state) {
-            fields::REDIS_HASH_TYPE if self.is_for_valkey => {
-                (fields::VALKEY_HASH_TYPE, Some(b"VALKEY080"))
+            expiring_hash::REDIS_HASH_TYPE if self.is_for_valkey => {
+                (expiring_hash::VALKEY_HASH_TYPE, Some(b"VALKEY080"))
             }
-            fields::REDIS_HASH_TYPE => (fields::REDIS_HASH_TYPE, Some(b"REDIS0012")),
+            expiring_hash::REDIS_HASH_TYPE => (expiring_hash::REDIS_HASH_TYPE, Some(b"REDIS0012")),
             // Without consumer groups, omit a stream's counters, so that older servers can still load the file.
             _ if state.groups.is_empty() => (summary.kind() as u8, None),
             STREAM_V5 if self.is_for_redis_8_8 => (STREAM_V5, Some(b"REDIS0014")),
@@ -224,7 +226,7 @@ impl<W: Write> BufferedSink<W> {
         std::mem::replace(&mut self.result, Ok(()))
     }
 
-    /// Writes the buffer, and then `more`.
+    /// Writes the buffered bytes and then `more` to the sink, and updates the checksum.
     fn flush_with(&mut self, more: &[u8]) {
         for bytes in [&self.buffer[..], more] {
             self.digest.update(bytes);

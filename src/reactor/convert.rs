@@ -16,7 +16,7 @@ use sunstar_wire::peer::{
 };
 
 use crate::messages::chunk::{Chunk, ChunkAck};
-use crate::messages::whereabouts::GroupLocation;
+use crate::messages::location::GroupLocation;
 
 pub(crate) fn entry_to_record(entry: raft::Entry) -> wal::EntryRecord {
     let raft::Entry { term, index, timestamp, kind, payload } = entry;
@@ -197,8 +197,8 @@ pub(crate) fn from_wire(
         }
         PeerBody::Whereabouts { committed, leader, configuration } => {
             let configuration = Configuration::decode(configuration).ok()?;
-            let told = GroupLocation { committed, configuration, term, leader };
-            return Some(IncomingMessage::GroupLocation(told));
+            let location = GroupLocation { committed, configuration, term, leader };
+            return Some(IncomingMessage::GroupLocation(location));
         }
         PeerBody::AdminRequest { request, body } => {
             return Some(IncomingMessage::AdminRequest { request, body });

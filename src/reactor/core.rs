@@ -9,12 +9,12 @@ use sunstar_wire::peer::PeerBody;
 
 use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::messages::whereabouts::GroupLocation;
+use crate::messages::location::GroupLocation;
 use crate::peers::Peers;
 use crate::pubsub::broker::Broker;
 use crate::pubsub::routes::ClusterNodes;
 use crate::state::clients::Outbox;
-use crate::state::clients::beat::BatchTimer;
+use crate::state::clients::batch_timer::BatchTimer;
 use crate::state::clients::read_copies::ReadCopies;
 use crate::state::clients::suspension::LongCommands;
 use crate::state::directory::GroupDirectory;
@@ -40,7 +40,7 @@ pub(crate) struct Core {
     /// A newer shard map whose write to disk is overdue. It is used only for moving slots.
     pub overdue_map: Option<Rc<ShardMap>>,
     /// The messages to send to other cores of this node at the end of the event-loop turn.
-    pub mesh_sends: Vec<CoreSend>,
+    pub core_sends: Vec<CoreSend>,
     /// The bytes of slot migration messages that are queued until the end of the event-loop turn.
     pub inbox_bytes: usize,
     /// The memory used by all replicas: the sum of their `last_usage`.
@@ -56,7 +56,7 @@ pub(crate) struct Core {
     pub outbox: Outbox,
     pub batcher: BatchTimer,
     pub memory: CoreMemory,
-    pub long_calls: LongCommands,
+    pub long_commands: LongCommands,
     pub read_copies: ReadCopies,
     pub peers: Peers,
     pub persistence: Persistence,
@@ -82,7 +82,7 @@ impl Core {
             config,
             map,
             overdue_map: None,
-            mesh_sends: Vec::new(),
+            core_sends: Vec::new(),
             inbox_bytes: 0,
             directory,
             persistence,
@@ -90,7 +90,7 @@ impl Core {
             peers: Peers::default(),
             outbox: Outbox::default(),
             batcher: BatchTimer::default(),
-            long_calls: LongCommands::default(),
+            long_commands: LongCommands::default(),
             read_copies: ReadCopies::default(),
             usage: MemoryUsage::default(),
             retention: LogRetention::default(),
@@ -163,7 +163,7 @@ impl Core {
 
     pub(crate) fn broadcast_to_cores(&mut self, message: impl Fn() -> CoreMessage) {
         let others = (0..self.config.smp).map(CoreId).filter(|to| *to != self.config.core);
-        self.mesh_sends.extend(others.map(|to| CoreSend { to, message: message() }));
+        self.core_sends.extend(others.map(|to| CoreSend { to, message: message() }));
     }
 
     /// Asks all monitored nodes for a group's members and leader, by sending them this core's view. A node with a newer
@@ -175,11 +175,11 @@ impl Core {
         }
     }
 
-    pub(crate) fn send_location(&mut self, node: NodeId, group: GroupId, told: &GroupLocation) {
-        let configuration = &told.configuration.encode();
-        let (committed, leader) = (told.committed, told.leader);
+    pub(crate) fn send_location(&mut self, node: NodeId, group: GroupId, location: &GroupLocation) {
+        let configuration = &location.configuration.encode();
+        let (committed, leader) = (location.committed, location.leader);
         let body = PeerBody::Whereabouts { committed, leader, configuration };
-        self.peers.send_body(node, group, told.term, &body);
+        self.peers.send_body(node, group, location.term, &body);
     }
 
     /// Returns the nodes that host group 0 or are assigned to it by the map, possibly with duplicates.

@@ -14,10 +14,10 @@ use sunstar_wire::pubsub::{Packet, ToGateway};
 
 use crate::messages::admin::GroupAnswer;
 use crate::messages::lanes::LaneMessage;
+use crate::messages::location::GroupLocation;
 use crate::messages::master::PlacementAnswer;
 use crate::messages::memory::MemoryMessage;
 use crate::messages::users::UsersUpdate;
-use crate::messages::whereabouts::GroupLocation;
 
 /// The I/O requested by one event-loop turn. The order between fields does not matter: a reply or message that depends
 /// on a write is only emitted after that write has completed.

@@ -24,7 +24,7 @@ use crate::movement::Movement;
 use crate::movement::turn::drop_export;
 use crate::planted::{PlantedBug, is_planted};
 use crate::snapshots::transfer::abort_snapshot_send;
-use crate::state::memory::cost::{Cost, ImageUse};
+use crate::state::memory::image_cost::{Cost, ImageUse};
 
 /// The image pages measured per step. Steps use the shorter interval below while images may exceed their budget.
 const PAGES_PER_MEASUREMENT: usize = 8;
@@ -78,27 +78,27 @@ impl CowImageLimiter {
         self.skipped_groups.retain(|group| replicas[replica_indices[group]].machine.is_suspended());
         let has_call_ended = self.skipped_groups.len() < skipped;
         let seen = (core.persistence.totals().1, core.outbox.counters().commands);
-        let room = core.image_budget();
+        let budget = core.image_budget();
         if seen != self.last_write_totals || has_call_ended {
             self.remaining_pages = SNAPSHOT_PAGES;
         }
         let page_bytes =
             (core.config.memory_max / RESCAN_LOG_DIVISOR / SNAPSHOT_PAGES as u64).max(1);
-        let earned =
+        let pages_due =
             usize::try_from((seen.0 - self.last_write_totals.0) / page_bytes).unwrap_or(usize::MAX);
-        let earned = if has_call_ended { SNAPSHOT_PAGES } else { earned };
+        let pages_due = if has_call_ended { SNAPSHOT_PAGES } else { pages_due };
         let pause = if self.may_exceed_budget || core.memory.image_bytes == 0 {
             MEASUREMENT_INTERVALS.0
         } else {
             MEASUREMENT_INTERVALS.1
         };
         let at = self.last_step_at + pause;
-        if now < at && earned < PAGES_PER_MEASUREMENT {
+        if now < at && pages_due < PAGES_PER_MEASUREMENT {
             // Check again later, because this event-loop turn may have freed some images.
             self.next_step_at = Some(at);
             return;
         }
-        let count = earned.max(PAGES_PER_MEASUREMENT).min(self.remaining_pages);
+        let count = pages_due.max(PAGES_PER_MEASUREMENT).min(self.remaining_pages);
         let (first, end) = (self.next_page, self.next_page + count);
         (self.last_write_totals, self.last_step_at, self.next_step_at) = (seen, now, None);
         (self.next_page, self.remaining_pages) =
@@ -110,7 +110,8 @@ impl CowImageLimiter {
         }
         let smp = u64::from(host.core.config.smp);
         host.core.memory.image_bytes = costs.iter().map(|cost| cost.bytes).sum();
-        self.may_exceed_budget = costs.iter().map(|cost| cost.bytes_max).sum::<u64>() > room / smp;
+        self.may_exceed_budget =
+            costs.iter().map(|cost| cost.bytes_max).sum::<u64>() > budget / smp;
         if costs.is_empty() {
             self.remaining_pages = 0;
         }
@@ -166,8 +167,8 @@ fn shrink_to_budget(
     now: Time,
     mut costs: Vec<Cost>,
 ) -> VecSet<GroupId> {
-    let (core, room) = (host.core.memory.image_bytes, host.core.image_budget());
-    let mut excess = core.saturating_sub(room);
+    let (core, budget) = (host.core.memory.image_bytes, host.core.image_budget());
+    let mut excess = core.saturating_sub(budget);
     if excess == 0 || is_planted(PlantedBug::ImagesOutgrowRoom) {
         return VecSet::new();
     }

@@ -74,12 +74,12 @@ pub enum Input<'a> {
     /// A snapshot chunk was written. After the last chunk, the file is durable under its final name, and the group's
     /// older snapshots are removed.
     SnapshotWritten {
-        /// The snapshot, as given in `SnapshotWrite`.
+        /// The snapshot, as given in `Disk`.
         snapshot: u64,
     },
     /// A snapshot chunk could not be written because the disk is full. The partial file was removed.
     SnapshotFailed {
-        /// The snapshot, as given in `SnapshotWrite`.
+        /// The snapshot, as given in `Disk`.
         snapshot: u64,
     },
     /// The snapshot files of a group that left are gone (`Effects::snapshot_removals`).
@@ -196,7 +196,7 @@ pub enum Input<'a> {
         /// The largest cluster in which every node monitors all others.
         nodes_max: usize,
     },
-    /// The wall clock was set, or has drifted from the monotonic clock. `ReactorConfig::wall_offset` holds no longer.
+    /// The wall clock was set, or has drifted from the monotonic clock. `ReactorConfig::wall_offset` is now outdated.
     WallClockChanged {
         /// What to add to `Time` to get the wall clock from now on, µs.
         offset: u64,

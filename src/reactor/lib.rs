@@ -22,7 +22,7 @@
 //! Each turn is one batch: the inputs that arrive while its effects are performed form the next turn. While the log has
 //! as many writes in flight as it may, commands wait in their queues, so batches grow by themselves under load. On a
 //! core that is short of CPU time, small requests also wait for a batching tick that all cores share
-//! (`state/clients/beat.rs`).
+//! (`state/clients/batch_timer.rs`).
 //!
 //! # Determinism
 //! Same configuration, same recovered state, same inputs at the same times: same effects, byte for byte. Nothing
@@ -86,17 +86,17 @@ pub use messages::admin::{
     GroupAnswer, GroupError, GroupMembers, GroupOperation, GroupRefusal, MemberProgress,
 };
 pub use messages::lanes::{LaneMessage, LaneStatus};
+pub use messages::location::GroupLocation;
 pub use messages::master::{
     EpochView, GroupPlacement, GroupProgress, MasterRequest, NodePlacement, PlacementAnswer,
     PlacementOperation, PlacementView,
 };
 pub use messages::memory::MemoryMessage;
 pub use messages::users::UsersUpdate;
-pub use messages::whereabouts::GroupLocation;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
 pub use recovery::lost_quorum::{OfflineCore, Survivor, VoterOverride};
-pub use recovery::outline::payload_budget;
+pub use recovery::summaries::payload_budget;
 pub use state::catching_up::ReplayProgress;
 pub use state::clients::locality::Locality;
 pub use state::current_entry::CurrentEntry;

@@ -71,26 +71,26 @@ impl Gateway {
     pub(crate) fn query_all_cores(
         &mut self,
         state: &mut Connection,
-        question: CoreQuery,
+        query: CoreQuery,
         compose: impl FnOnce(&Context, Vec<CoreReply>, &mut Writer<'_>) + 'static,
     ) -> Verdict {
-        self.broadcasts.enqueue(state.begin_exclusive(self.cx.now), question, Box::new(compose));
+        self.broadcasts.enqueue(state.begin_exclusive(self.cx.now), query, Box::new(compose));
         Verdict::InFlight
     }
 
     /// Sends a request to every core, and replies `+OK` once all have executed it.
-    pub(crate) fn broadcast(&mut self, state: &mut Connection, question: CoreQuery) -> Verdict {
-        self.query_all_cores(state, question, |_, _, writer| writer.ok())
+    pub(crate) fn broadcast(&mut self, state: &mut Connection, query: CoreQuery) -> Verdict {
+        self.query_all_cores(state, query, |_, _, writer| writer.ok())
     }
 
-    /// Starts a multi-step command. `ask` submits its first steps.
+    /// Starts a multi-step command. `start` submits its first steps.
     pub(crate) fn begin_multi_step(
         &mut self,
         state: &mut Connection,
-        way: AccessMode,
+        mode: AccessMode,
         job: impl MultiStep + 'static,
-        ask: impl FnOnce(&mut Steps<'_>),
+        start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        self.router.begin_multi_step(&mut self.cx, state, way, job, ask)
+        self.router.begin_multi_step(&mut self.cx, state, mode, job, start)
     }
 }

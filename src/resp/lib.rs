@@ -68,7 +68,7 @@ mod tracking;
 mod transport;
 
 pub use access::{FrameDecision, NativeClient, acl_lookup};
-pub use commands::{checked_setting, unusable_settings};
+pub use commands::{invalid_settings, validate_setting};
 pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, Loading, Message, Output};
 pub use gateway::Gateway;

@@ -1,12 +1,13 @@
 //! Tests of requests and replies, with a gateway that is connected to an in-memory fake cluster.
 
 mod access;
+mod client_caching;
 mod clients;
-mod copies;
 mod cores;
 mod deadlines;
 mod extremes;
 mod flow;
+mod health;
 mod limits;
 mod listeners;
 mod patterns;
@@ -14,7 +15,6 @@ mod pipelines;
 mod pubsub;
 mod sentinel;
 mod server;
-mod service;
 mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +93,7 @@ impl Harness {
             smp,
             client_address: "node-1".to_owned(),
             listeners: ["127.0.0.1:5000", "0.0.0.0:6380"]
-                .map(|door| door.parse().expect("valid"))
+                .map(|address| address.parse().expect("valid"))
                 .to_vec(),
             proxies: false,
             command_timeout: Micros::from_secs(5),
@@ -126,14 +126,14 @@ impl Harness {
 
     /// Returns a gateway on a cluster without faults, and one connected client.
     fn with_client() -> (Self, ConnectionId) {
-        let (door, [client]) = Self::with_clients();
-        (door, client)
+        let (env, [client]) = Self::with_clients();
+        (env, client)
     }
 
     fn with_clients<const N: usize>() -> (Self, [ConnectionId; N]) {
-        let mut door = Self::new(Faults::default());
-        let clients = std::array::from_fn(|index| door.connect(index as u64 + 1));
-        (door, clients)
+        let mut env = Self::new(Faults::default());
+        let clients = std::array::from_fn(|index| env.connect(index as u64 + 1));
+        (env, clients)
     }
 
     fn connect(&mut self, client: u64) -> ConnectionId {
@@ -222,9 +222,9 @@ impl Harness {
                     self.cluster.disconnect(connection);
                 }
                 Output::Send { connection, bytes } => {
-                    if let Some(untaken) = self.unread_bytes.get_mut(&connection) {
-                        *untaken += bytes.len();
-                        self.gateway.set_unsent_bytes(connection, *untaken, self.now);
+                    if let Some(unread) = self.unread_bytes.get_mut(&connection) {
+                        *unread += bytes.len();
+                        self.gateway.set_unsent_bytes(connection, *unread, self.now);
                     }
                     self.sent.entry(connection).or_default().extend(&bytes);
                     self.gateway.recycle_buffer(bytes);
@@ -238,7 +238,7 @@ impl Harness {
                 }
                 Output::EditUsers { ticket, request } => {
                     let answer = self.edit_users(&request.1);
-                    self.gateway.users_edited(ticket, answer, self.now);
+                    self.gateway.on_users_edited(ticket, answer, self.now);
                 }
                 Output::PubSub(message) => self.run_fake_broker(message),
                 Output::ExportRdb { ticket, .. } => {
@@ -246,7 +246,7 @@ impl Harness {
                 }
                 Output::ClientMemory { .. }
                 | Output::PauseKeyRemoval { .. }
-                | Output::ReportChanges { .. }
+                | Output::ReportKeyChanges { .. }
                 | Output::PurgeMemory => {}
                 Output::ToCore { core, message } => self.core_messages.push((core, message)),
             }
@@ -269,60 +269,60 @@ impl Harness {
 
 #[test]
 fn mixed_commands_are_answered_in_order() {
-    let (mut door, client) = Harness::with_client();
-    let said = "PING\r\nSET k 41\r\nINCR k\r\nECHO hi\r\nGET k\r\nAPPEND k x\r\nINCR k\r\nGET none\r\nDEL k\r\nUNLINK k\r\nDECRBY n 5\r\nINCRBY n x\r\nGET\r\n";
-    let heard = "+PONG\r\n+OK\r\n:42\r\n$2\r\nhi\r\n$2\r\n42\r\n:3\r\n-ERR value is not an integer or out of range\r\n$-1\r\n:1\r\n:0\r\n:-5\r\n-ERR value is not an integer or out of range\r\n-ERR wrong number of arguments for 'get' command\r\n";
-    assert_eq!(door.send(client, said), heard);
+    let (mut env, client) = Harness::with_client();
+    let input = "PING\r\nSET k 41\r\nINCR k\r\nECHO hi\r\nGET k\r\nAPPEND k x\r\nINCR k\r\nGET none\r\nDEL k\r\nUNLINK k\r\nDECRBY n 5\r\nINCRBY n x\r\nGET\r\n";
+    let expected = "+PONG\r\n+OK\r\n:42\r\n$2\r\nhi\r\n$2\r\n42\r\n:3\r\n-ERR value is not an integer or out of range\r\n$-1\r\n:1\r\n:0\r\n:-5\r\n-ERR value is not an integer or out of range\r\n-ERR wrong number of arguments for 'get' command\r\n";
+    assert_eq!(env.send(client, input), expected);
     // Send the same commands one byte at a time.
-    let pieces: String = (0..said.len()).map(|at| door.send(client, &said[at..=at])).collect();
-    assert_eq!(pieces, heard.replace(":-5", ":-10"));
+    let pieces: String = (0..input.len()).map(|at| env.send(client, &input[at..=at])).collect();
+    assert_eq!(pieces, expected.replace(":-5", ":-10"));
 }
 
 #[test]
 fn reads_and_writes_wait_for_each_other_only_within_a_slot() {
-    let (mut door, client) = Harness::with_client();
-    assert_eq!(door.send(client, "SET a 1\r\nSET b 2\r\nGET a\r\n"), "+OK\r\n+OK\r\n$1\r\n1\r\n");
-    door.is_partitioned = true;
-    let said = "SET a 3\r\nGET b\r\nSET c 4\r\nGET d\r\nGET a\r\nSET b 5\r\n";
-    assert_eq!(door.send(client, said), "");
-    let under_way = door.gateway.cx.calls.pending.iter().flatten().count();
-    assert_eq!(under_way, 5, "all but the write of what is being read");
-    door.heal_partition();
-    assert_eq!(door.take_replies(client), "+OK\r\n$1\r\n2\r\n+OK\r\n$-1\r\n$1\r\n3\r\n+OK\r\n");
+    let (mut env, client) = Harness::with_client();
+    assert_eq!(env.send(client, "SET a 1\r\nSET b 2\r\nGET a\r\n"), "+OK\r\n+OK\r\n$1\r\n1\r\n");
+    env.is_partitioned = true;
+    let input = "SET a 3\r\nGET b\r\nSET c 4\r\nGET d\r\nGET a\r\nSET b 5\r\n";
+    assert_eq!(env.send(client, input), "");
+    let in_flight = env.gateway.cx.calls.pending.iter().flatten().count();
+    assert_eq!(in_flight, 5, "all but the write of what is being read");
+    env.heal_partition();
+    assert_eq!(env.take_replies(client), "+OK\r\n$1\r\n2\r\n+OK\r\n$-1\r\n$1\r\n3\r\n+OK\r\n");
 }
 
 #[test]
 fn commands_wait_for_those_in_flight_and_reads_see_writes() {
-    let (mut door, client) = Harness::with_client();
-    assert_eq!(door.send(client, "GET k\r\n"), "$-1\r\n");
-    door.is_partitioned = true;
-    let said = "SET k 1\r\nSET k 2\r\nGET k\r\nSET k 3\r\nHELLO 3\r\nGET none\r\n";
-    assert_eq!(door.send(client, said), "");
-    assert_eq!(door.held_frames.len(), 1, "the writes that come together, and nothing else");
-    door.heal_partition();
-    let heard = door.take_replies(client);
-    assert!(heard.starts_with("+OK\r\n+OK\r\n$1\r\n2\r\n+OK\r\n%7\r\n"), "{heard}");
-    assert!(heard.ends_with("_\r\n"), "the last in RESP3: {heard}");
+    let (mut env, client) = Harness::with_client();
+    assert_eq!(env.send(client, "GET k\r\n"), "$-1\r\n");
+    env.is_partitioned = true;
+    let input = "SET k 1\r\nSET k 2\r\nGET k\r\nSET k 3\r\nHELLO 3\r\nGET none\r\n";
+    assert_eq!(env.send(client, input), "");
+    assert_eq!(env.held_frames.len(), 1, "the writes that come together, and nothing else");
+    env.heal_partition();
+    let replies = env.take_replies(client);
+    assert!(replies.starts_with("+OK\r\n+OK\r\n$1\r\n2\r\n+OK\r\n%7\r\n"), "{replies}");
+    assert!(replies.ends_with("_\r\n"), "the last in RESP3: {replies}");
 }
 
 #[test]
 fn a_slot_led_by_another_node_is_redirected() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     let slot = Slot::of_key(b"foo").number();
-    assert_eq!(door.send(client, "SET foo 1\r\n"), "+OK\r\n");
-    door.gateway.update_view(spread_view());
+    assert_eq!(env.send(client, "SET foo 1\r\n"), "+OK\r\n");
+    env.gateway.update_view(spread_view());
     let moved = format!("-MOVED {slot} h3:6373\r\n");
-    assert_eq!(door.send(client, "SET foo 2\r\nGET foo\r\n"), moved.repeat(2));
-    assert_eq!(door.cluster.store.get(&b"foo"[..]), Some(&b"1".to_vec()));
+    assert_eq!(env.send(client, "SET foo 2\r\nGET foo\r\n"), moved.repeat(2));
+    assert_eq!(env.cluster.store.get(&b"foo"[..]), Some(&b"1".to_vec()));
     // If no leader is known, the command is not redirected but forwarded once the leader is found.
-    door.gateway.update_view(test_view(|_| None));
-    assert_eq!(door.send(client, "SET foo 3\r\n"), "+OK\r\n");
+    env.gateway.update_view(test_view(|_| None));
+    assert_eq!(env.send(client, "SET foo 3\r\n"), "+OK\r\n");
     // Any node executes the reads of a `READONLY` connection.
-    door.gateway.update_view(spread_view());
-    let heard = door.send(client, "READONLY\r\nGET foo\r\nSET foo 4\r\n");
-    assert_eq!(heard, format!("+OK\r\n$1\r\n3\r\n{moved}"));
+    env.gateway.update_view(spread_view());
+    let replies = env.send(client, "READONLY\r\nGET foo\r\nSET foo 4\r\n");
+    assert_eq!(replies, format!("+OK\r\n$1\r\n3\r\n{moved}"));
     assert_eq!(
-        door.send(client, "NOSUCH foo\r\nDEL foo bar\r\n"),
+        env.send(client, "NOSUCH foo\r\nDEL foo bar\r\n"),
         "-ERR unknown command 'NOSUCH', with args beginning with: 'foo' \r\n-CROSSSLOT Keys in \
          request don't hash to the same slot\r\n"
     );
@@ -331,133 +331,132 @@ fn a_slot_led_by_another_node_is_redirected() {
 /// Client libraries resend only the commands that got `MOVED`, so a partial redirect would reorder a pipeline.
 #[test]
 fn pipelined_commands_are_redirected_together() {
-    let (mut door, client) = Harness::with_client();
-    door.gateway.update_view(spread_view());
-    assert_eq!(door.send(client, "SET hello 1\r\n"), "+OK\r\n", "it is led here");
-    door.is_partitioned = true;
+    let (mut env, client) = Harness::with_client();
+    env.gateway.update_view(spread_view());
+    assert_eq!(env.send(client, "SET hello 1\r\n"), "+OK\r\n", "it is led here");
+    env.is_partitioned = true;
     let moved = format!("-MOVED {} h3:6373\r\n", Slot::of_key(b"foo"));
-    assert_eq!(door.send(client, "SET foo 1\r\nGET hello\r\nINCR hello\r\nGET foo\r\n"), moved);
+    assert_eq!(env.send(client, "SET foo 1\r\nGET hello\r\nINCR hello\r\nGET foo\r\n"), moved);
     // The group loses its leader while the rest of the pipeline waits.
-    door.gateway.update_view(test_view(|group| (group != 3).then_some(u64::from(group))));
-    door.heal_partition();
-    assert_eq!(door.take_replies(client), format!("$1\r\n1\r\n:2\r\n{moved}"));
-    assert_eq!(door.send(client, "GET foo\r\n"), "$-1\r\n", "nobody else is known to lead");
+    env.gateway.update_view(test_view(|group| (group != 3).then_some(u64::from(group))));
+    env.heal_partition();
+    assert_eq!(env.take_replies(client), format!("$1\r\n1\r\n:2\r\n{moved}"));
+    assert_eq!(env.send(client, "GET foo\r\n"), "$-1\r\n", "nobody else is known to lead");
 }
 
 /// Every increment is acknowledged once, whatever happens to frames and replies.
 #[test]
 fn a_command_happens_once_although_replies_are_lost() {
     let faults = Faults { refused: 10, leader_changes: 5, replies_full: 20, ..Faults::default() };
-    let mut door = Harness::new(faults);
-    let clients = [1, 2, 3].map(|client| door.connect(client));
+    let mut env = Harness::new(faults);
+    let clients = [1, 2, 3].map(|client| env.connect(client));
     let mut counts = [0_u64; 3];
     for round in 0..200 {
         for (client, count) in clients.iter().zip(&mut counts) {
             let text = format!("INCR {{a}}{}\r\n", client.0).repeat(1 + round % 3);
-            door.gateway.on_input(*client, text.as_bytes(), door.now);
+            env.gateway.on_input(*client, text.as_bytes(), env.now);
             *count += 1 + round as u64 % 3;
         }
-        door.run_until_idle();
+        env.run_until_idle();
     }
     for (client, count) in clients.iter().zip(counts) {
-        let heard = door.take_replies(*client);
+        let replies = env.take_replies(*client);
         let expected: Vec<String> = (1..=count).map(|number| format!(":{number}")).collect();
-        assert_eq!(heard.trim_end(), expected.join("\r\n"), "client {}", client.0);
+        assert_eq!(replies.trim_end(), expected.join("\r\n"), "client {}", client.0);
     }
 }
 
 #[test]
 fn an_unknown_outcome_is_reported_and_the_connection_stays_open() {
-    let (mut door, client) = Harness::with_client();
-    assert_eq!(door.send(client, "SET k 1\r\n"), "+OK\r\n");
-    door.is_partitioned = true;
-    door.gateway.on_input(client, b"INCR k\r\nGET k\r\n", door.now);
+    let (mut env, client) = Harness::with_client();
+    assert_eq!(env.send(client, "SET k 1\r\n"), "+OK\r\n");
+    env.is_partitioned = true;
+    env.gateway.on_input(client, b"INCR k\r\nGET k\r\n", env.now);
     for _ in 0..1_000 {
-        door.drain_outputs();
-        door.tick_after(Micros::from_millis(10));
+        env.drain_outputs();
+        env.tick_after(Micros::from_millis(10));
     }
-    door.drain_outputs();
-    let heard = door.take_replies(client);
-    assert!(heard.starts_with("-UNCERTAIN outcome unknown\r\n-CLUSTERDOWN "), "{heard}");
-    assert!(door.closed.is_empty());
+    env.drain_outputs();
+    let replies = env.take_replies(client);
+    assert!(replies.starts_with("-UNCERTAIN outcome unknown\r\n-CLUSTERDOWN "), "{replies}");
+    assert!(env.closed.is_empty());
 }
 
 #[test]
 fn a_protocol_error_is_reported_and_closes_the_connection() {
-    let (mut door, client) = Harness::with_client();
-    let heard = door.send(client, "SET k 1\r\n*1\r\n:5\r\nPING\r\n");
-    assert_eq!(heard, "+OK\r\n-ERR Protocol error: expected '$', got ':'\r\n");
-    assert_eq!(door.closed, [client]);
-    let client = door.connect(2);
-    assert_eq!(door.send(client, "QUIT\r\nPING\r\n"), "+OK\r\n");
-    assert_eq!(door.closed.len(), 2);
+    let (mut env, client) = Harness::with_client();
+    let replies = env.send(client, "SET k 1\r\n*1\r\n:5\r\nPING\r\n");
+    assert_eq!(replies, "+OK\r\n-ERR Protocol error: expected '$', got ':'\r\n");
+    assert_eq!(env.closed, [client]);
+    let client = env.connect(2);
+    assert_eq!(env.send(client, "QUIT\r\nPING\r\n"), "+OK\r\n");
+    assert_eq!(env.closed.len(), 2);
 }
 
 #[test]
 fn a_connection_with_too_much_input_is_paused_and_resumed() {
-    let (mut door, client) = Harness::with_client();
-    door.send(client, "GET k\r\n");
-    door.is_partitioned = true;
+    let (mut env, client) = Harness::with_client();
+    env.send(client, "GET k\r\n");
+    env.is_partitioned = true;
     let many = "SET k 1\r\n".repeat(20_000);
     assert!(many.len() > READ_AHEAD_MAX * 2);
-    assert_eq!(door.send(client, &many), "");
-    assert_eq!(door.paused, [client]);
-    door.heal_partition();
-    assert_eq!(door.take_replies(client), "+OK\r\n".repeat(20_000));
-    assert!(door.paused.is_empty());
+    assert_eq!(env.send(client, &many), "");
+    assert_eq!(env.paused, [client]);
+    env.heal_partition();
+    assert_eq!(env.take_replies(client), "+OK\r\n".repeat(20_000));
+    assert!(env.paused.is_empty());
 }
 
 #[test]
 fn client_reply_skip_and_off_suppress_replies() {
-    let (mut door, client) = Harness::with_client();
-    let said = "CLIENT REPLY SKIP\r\nSET k 1\r\nGET k\r\nCLIENT REPLY OFF\r\nSET k 2\r\nPING\r\nCLIENT REPLY ON\r\nGET k\r\n";
-    assert_eq!(door.send(client, said), "$1\r\n1\r\n+OK\r\n$1\r\n2\r\n");
+    let (mut env, client) = Harness::with_client();
+    let input = "CLIENT REPLY SKIP\r\nSET k 1\r\nGET k\r\nCLIENT REPLY OFF\r\nSET k 2\r\nPING\r\nCLIENT REPLY ON\r\nGET k\r\n";
+    assert_eq!(env.send(client, input), "$1\r\n1\r\n+OK\r\n$1\r\n2\r\n");
 }
 
 /// Client libraries treat a node as a replica if it is listed as both master and replica.
 #[test]
 fn a_node_that_leads_a_group_is_never_listed_as_a_replica() {
-    let (mut door, client) = Harness::with_client();
-    let members =
-        |door: &mut Harness| door.send(client, "CLUSTER SLOTS\r\n").matches("\nh").count();
-    assert_eq!(members(&mut door), 7, "node 1 leads all three groups, the others none");
-    door.gateway.update_view(spread_view());
-    assert_eq!(members(&mut door), 3, "each leads one");
+    let (mut env, client) = Harness::with_client();
+    let members = |env: &mut Harness| env.send(client, "CLUSTER SLOTS\r\n").matches("\nh").count();
+    assert_eq!(members(&mut env), 7, "node 1 leads all three groups, the others none");
+    env.gateway.update_view(spread_view());
+    assert_eq!(members(&mut env), 3, "each leads one");
 }
 
 /// After its `MOVED`, redis-py would take node 2 for a replica, and `scan_iter` would miss the second group.
 #[test]
 fn a_preferred_leader_is_not_listed_as_a_replica() {
-    let (mut door, client) = Harness::with_client();
-    door.gateway.update_view(test_view(|group| Some(u64::from(group.min(2)))));
-    let heard = door.send(client, "CLUSTER SLOTS\r\n");
-    let hosts: Vec<_> = heard.lines().filter(|line| line.starts_with('h')).collect();
+    let (mut env, client) = Harness::with_client();
+    env.gateway.update_view(test_view(|group| Some(u64::from(group.min(2)))));
+    let replies = env.send(client, "CLUSTER SLOTS\r\n");
+    let hosts: Vec<_> = replies.lines().filter(|line| line.starts_with('h')).collect();
     assert_eq!(hosts, ["h1", "h3", "h2", "h3", "h2"]);
 }
 
 /// Client libraries assume that a slot map is complete.
 #[test]
 fn an_incomplete_slot_map_is_not_reported() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     let mut view = spread_view();
     view.nodes.get_mut(&NodeId(2)).expect("one of three").resp_address = None;
-    door.gateway.update_view(view.clone());
-    assert!(door.send(client, "CLUSTER SLOTS\r\n").starts_with("*3\r\n"), "another stands in");
+    env.gateway.update_view(view.clone());
+    assert!(env.send(client, "CLUSTER SLOTS\r\n").starts_with("*3\r\n"), "another stands in");
     view.nodes.get_mut(&NodeId(2)).expect("one of three").is_up = false;
-    door.gateway.update_view(view);
-    for said in ["CLUSTER SLOTS\r\n", "CLUSTER SHARDS\r\n"] {
-        assert!(door.send(client, said).starts_with("-CLUSTERDOWN "), "{said}");
+    env.gateway.update_view(view);
+    for input in ["CLUSTER SLOTS\r\n", "CLUSTER SHARDS\r\n"] {
+        assert!(env.send(client, input).starts_with("-CLUSTERDOWN "), "{input}");
     }
 }
 
 #[test]
 fn handshake_commands_are_answered() {
-    let (mut door, client) = Harness::with_client();
-    let heard =
-        door.send(client, "HELLO 3 SETNAME me\r\nCLIENT SETINFO lib-name x\r\nCLIENT GETNAME\r\n");
-    assert!(heard.starts_with("%7\r\n$6\r\nserver\r\n$5\r\nredis\r\n"), "{heard}");
-    assert!(heard.ends_with("+OK\r\n$2\r\nme\r\n"), "{heard}");
-    for (said, begins) in [
+    let (mut env, client) = Harness::with_client();
+    let replies =
+        env.send(client, "HELLO 3 SETNAME me\r\nCLIENT SETINFO lib-name x\r\nCLIENT GETNAME\r\n");
+    assert!(replies.starts_with("%7\r\n$6\r\nserver\r\n$5\r\nredis\r\n"), "{replies}");
+    assert!(replies.ends_with("+OK\r\n$2\r\nme\r\n"), "{replies}");
+    for (input, begins) in [
         ("HELLO 9\r\n", "-NOPROTO unsupported protocol version\r\n"),
         ("SELECT 0\r\n", "+OK\r\n"),
         ("SELECT 16\r\n", "-ERR DB index is out of range\r\n"),
@@ -481,11 +480,11 @@ fn handshake_commands_are_answered() {
         ("RESET\r\n", "+RESET\r\n"),
         ("CLIENT GETNAME\r\n", "$-1\r\n"),
     ] {
-        door.check_prefix(client, said, begins);
+        env.check_prefix(client, input, begins);
     }
-    let other = door.connect(2);
-    assert_eq!(door.send(client, "CLIENT KILL ID 2\r\n"), ":1\r\n");
-    assert_eq!(door.closed, [other]);
+    let other = env.connect(2);
+    assert_eq!(env.send(client, "CLIENT KILL ID 2\r\n"), ":1\r\n");
+    assert_eq!(env.closed, [other]);
 }
 
 /// `redis-cli`, logs and dashboards show the first eight digits of a node's name.

@@ -75,7 +75,7 @@ impl<S: Copy> Transport<S> {
         if connection == BARRIER_CONNECTION {
             for reply in replies {
                 if let LocalReply::Answers(reply) = reply {
-                    self.gateway.barrier_answered(&reply.view().head);
+                    self.gateway.on_barrier_reply(&reply.view().head);
                 }
             }
             return;
@@ -109,14 +109,10 @@ impl<S: Copy> Transport<S> {
         self.gateway.on_native_connect(connection, now);
     }
 
-    /// Returns the driver's next action. `figures` is as for [`Gateway::poll_with_stats`].
-    pub fn poll(
-        &mut self,
-        now: Time,
-        figures: &dyn Fn() -> NodeStats,
-    ) -> Option<TransportOutput<S>> {
+    /// Returns the driver's next action. `stats` is as for [`Gateway::poll_with_stats`].
+    pub fn poll(&mut self, now: Time, stats: &dyn Fn() -> NodeStats) -> Option<TransportOutput<S>> {
         loop {
-            let Some(output) = self.gateway.poll_with_stats(figures) else {
+            let Some(output) = self.gateway.poll_with_stats(stats) else {
                 let has_reads = self.gateway.tracking_barriers.has_reads();
                 return has_reads.then_some(TransportOutput::ToLocalReactor(BARRIER_CONNECTION));
             };

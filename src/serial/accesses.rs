@@ -4,7 +4,7 @@
 //! enough because `lists` checks that all reads of a list are prefixes of one sequence.
 
 use crate::anomaly::{Findings, Kind};
-use crate::history::{Action, History, KeyType, Step};
+use crate::history::{Action, History, KeyType, TxnStep};
 use crate::transaction::Outcome;
 
 /// One transaction's observation of one key, and its net effect on that key.
@@ -14,26 +14,26 @@ pub(crate) struct Access {
     pub(crate) key: usize,
     /// The key's state before the transaction, if the transaction's results reveal it.
     pub(crate) observed: Option<i64>,
-    pub(crate) effect: Option<Effect>,
+    pub(crate) effect: Option<KeyEffect>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum KeyEffect {
     Append {
         count: usize,
     },
     Write {
-        item: usize,
+        value_id: usize,
     },
     /// Adds a non-zero amount to a counter.
     Add {
-        by: i64,
+        delta: i64,
     },
 }
 
 /// The possible writers of a value that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum ValueOrigin {
     Unwritten,
     /// Only failed transactions wrote the value. Holds one of them.
     FailedTxn(usize),
@@ -55,7 +55,7 @@ pub(crate) struct Accesses<'a> {
     /// All accesses, sorted by transaction and then by key.
     pub(crate) all: Vec<Access>,
     /// The origin of each value, indexed by value ID.
-    pub(crate) origins: Vec<Origin>,
+    pub(crate) origins: Vec<ValueOrigin>,
     /// Whether each transaction is known to have committed, by its outcome or by a read of its effect.
     pub(crate) is_committed: Vec<bool>,
     /// The transactions that did not fail, sorted by start time.
@@ -66,7 +66,7 @@ pub(crate) struct Accesses<'a> {
     pub(crate) by_key: Vec<Vec<usize>>,
     /// For each key, whether no increment is negative, so that the counter never repeats a value.
     is_monotonic: Vec<bool>,
-    /// Where each transaction's accesses begin in `all`, and where the last ones end.
+    /// The start offset in `all` of each transaction's accesses, followed by the end offset of the last.
     transaction_offsets: Vec<usize>,
 }
 
@@ -83,7 +83,7 @@ impl<'a> Accesses<'a> {
         let mut accesses = Self {
             history,
             all: Vec::new(),
-            origins: vec![Origin::Unwritten; history.values.len()],
+            origins: vec![ValueOrigin::Unwritten; history.values.len()],
             is_committed: records.iter().map(|it| it.outcome == Outcome::Ok).collect(),
             txns_by_start: sorted(|outcome| outcome != Outcome::Failed, &|it| records[it].start),
             txns_by_end: sorted(|outcome| outcome == Outcome::Ok, &|it| records[it].end),
@@ -92,7 +92,7 @@ impl<'a> Accesses<'a> {
             transaction_offsets: vec![0],
         };
         for key in &history.keys {
-            accesses.origins[key.nil_id] = Origin::Initial;
+            accesses.origins[key.nil_id] = ValueOrigin::Initial;
         }
         for transaction in 0..records.len() {
             accesses.add_transaction(transaction, findings);
@@ -123,7 +123,7 @@ impl<'a> Accesses<'a> {
         match self.history.keys[key].kind {
             KeyType::List => true,
             KeyType::Counter => self.is_monotonic[key],
-            _ => self.origins[to_index(state)] != Origin::SeveralWriters,
+            _ => self.origins[to_index(state)] != ValueOrigin::SeveralWriters,
         }
     }
 
@@ -132,14 +132,14 @@ impl<'a> Accesses<'a> {
         if history.records[transaction].outcome == Outcome::Failed {
             for step in history.steps_of(transaction) {
                 if let Action::Append(item) | Action::Write(item) = step.action
-                    && self.origins[item] == Origin::Unwritten
+                    && self.origins[item] == ValueOrigin::Unwritten
                 {
-                    self.origins[item] = Origin::FailedTxn(transaction);
+                    self.origins[item] = ValueOrigin::FailedTxn(transaction);
                 }
             }
             return;
         }
-        let mut steps: Vec<&Step> = history.steps_of(transaction).iter().collect();
+        let mut steps: Vec<&TxnStep> = history.steps_of(transaction).iter().collect();
         steps.sort_by_key(|step| step.key);
         for steps in steps.chunk_by(|one, other| one.key == other.key) {
             let key = steps[0].key;
@@ -159,15 +159,16 @@ impl<'a> Accesses<'a> {
         }
     }
 
-    fn summarize_list(&mut self, access: &mut Access, steps: &[&Step]) -> bool {
+    fn summarize_list(&mut self, access: &mut Access, steps: &[&TxnStep]) -> bool {
         let (mut appended, mut is_consistent) = (Vec::new(), true);
         for step in steps {
             let list = match &step.action {
                 Action::Append(item) => {
                     let ordinal = appended.len();
-                    self.origins[*item] = Origin::OneWriter { access: self.all.len(), ordinal };
+                    self.origins[*item] =
+                        ValueOrigin::OneWriter { access: self.all.len(), ordinal };
                     appended.push(crate::history::to_u32(*item));
-                    access.effect = Some(Effect::Append { count: appended.len() });
+                    access.effect = Some(KeyEffect::Append { count: appended.len() });
                     continue;
                 }
                 Action::ReadList(elements) => self.history.list_contents(elements),
@@ -179,29 +180,32 @@ impl<'a> Accesses<'a> {
         is_consistent
     }
 
-    fn summarize_register(&mut self, access: &mut Access, steps: &[&Step]) -> bool {
+    fn summarize_register(&mut self, access: &mut Access, steps: &[&TxnStep]) -> bool {
         let (mut written, mut is_consistent) = (None, true);
         for step in steps {
             match (&step.action, written) {
                 (&Action::Write(item), _) => {
                     if let Some(earlier) = written.replace(item)
-                        && matches!(self.origins[earlier], Origin::Unwritten | Origin::FailedTxn(_))
+                        && matches!(
+                            self.origins[earlier],
+                            ValueOrigin::Unwritten | ValueOrigin::FailedTxn(_)
+                        )
                     {
-                        self.origins[earlier] = Origin::Overwritten(access.transaction);
+                        self.origins[earlier] = ValueOrigin::Overwritten(access.transaction);
                     }
                 }
-                (&Action::Read(item), Some(own)) => is_consistent &= item == own,
+                (&Action::Read(item), Some(own_write)) => is_consistent &= item == own_write,
                 (&Action::Read(item), None) => is_consistent &= access.observe(to_state(item)),
                 (action, _) => unreachable!("{action:?} on a register"),
             }
         }
         if let Some(item) = written {
-            access.effect = Some(Effect::Write { item });
+            access.effect = Some(KeyEffect::Write { value_id: item });
             self.origins[item] = match self.origins[item] {
-                Origin::Initial | Origin::OneWriter { .. } | Origin::SeveralWriters => {
-                    Origin::SeveralWriters
-                }
-                _ => Origin::OneWriter { access: self.all.len(), ordinal: 0 },
+                ValueOrigin::Initial
+                | ValueOrigin::OneWriter { .. }
+                | ValueOrigin::SeveralWriters => ValueOrigin::SeveralWriters,
+                _ => ValueOrigin::OneWriter { access: self.all.len(), ordinal: 0 },
             };
         }
         is_consistent
@@ -210,7 +214,7 @@ impl<'a> Accesses<'a> {
     fn summarize_counter(
         &mut self,
         access: &mut Access,
-        steps: &[&Step],
+        steps: &[&TxnStep],
         findings: &mut Findings<'_>,
     ) -> bool {
         let (mut sum, mut is_consistent) = (0, true);
@@ -229,7 +233,7 @@ impl<'a> Accesses<'a> {
             // Saturation is harmless: no increments can sum to so large a value, so it is reported as a wrong count.
             is_consistent &= seen.is_none_or(|seen| access.observe(seen.saturating_sub(sum)));
         }
-        access.effect = (sum != 0).then_some(Effect::Add { by: sum });
+        access.effect = (sum != 0).then_some(KeyEffect::Add { delta: sum });
         self.is_monotonic[access.key] &= sum >= 0;
         is_consistent
     }
@@ -243,9 +247,9 @@ impl<'a> Accesses<'a> {
         findings: &mut Findings<'_>,
     ) -> bool {
         let (kind, writer, flaw) = match self.origins[item] {
-            Origin::Unwritten => (Kind::UnwrittenValue, None, ""),
-            Origin::FailedTxn(writer) => (Kind::AbortedRead, Some(writer), "failed"),
-            Origin::Overwritten(writer) => {
+            ValueOrigin::Unwritten => (Kind::UnwrittenValue, None, ""),
+            ValueOrigin::FailedTxn(writer) => (Kind::AbortedRead, Some(writer), "failed"),
+            ValueOrigin::Overwritten(writer) => {
                 (Kind::IntermediateRead, Some(writer), "overwrote it before it committed")
             }
             _ => return false,

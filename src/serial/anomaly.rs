@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::history::{Action, History, Step};
+use crate::history::{Action, History, TxnStep};
 
 /// A set of transaction results that no strictly serializable database can produce.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub enum Kind {
 
 impl Kind {
     /// Returns the machine-readable name and a short description.
-    const fn names(self) -> (&'static str, &'static str) {
+    const fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::WriteCycle => ("G0", "write cycle"),
             Self::AbortedRead => ("G1a", "aborted read"),
@@ -92,13 +92,13 @@ impl Kind {
 
     /// Returns the kind's name in the manual and in JSON, such as `G2-item`.
     pub const fn name(self) -> &'static str {
-        self.names().0
+        self.name_and_description().0
     }
 }
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, meaning) = self.names();
+        let (name, meaning) = self.name_and_description();
         write!(f, "{name} ({meaning})")
     }
 }
@@ -107,8 +107,8 @@ impl fmt::Display for Anomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.kind)?;
         self.text.lines().try_for_each(|line| write!(f, "\n  {line}"))?;
-        let mut cited = (1..).zip(&self.transactions);
-        cited.try_for_each(|(number, it)| write!(f, "\n    T{number}: {}", it.description))
+        let mut numbered = (1..).zip(&self.transactions);
+        numbered.try_for_each(|(number, it)| write!(f, "\n    T{number}: {}", it.description))
     }
 }
 
@@ -125,10 +125,10 @@ impl<'a> Findings<'a> {
         Self { history, anomalies: Vec::new(), count: 0 }
     }
 
-    pub(crate) fn add(&mut self, kind: Kind, text: impl FnOnce(&mut Labels<'_>) -> String) {
+    pub(crate) fn add(&mut self, kind: Kind, text: impl FnOnce(&mut Labeler<'_>) -> String) {
         self.count += 1;
         if self.anomalies.iter().filter(|it| it.kind == kind).count() < EXAMPLES_MAX {
-            let mut names = Labels::new(self.history);
+            let mut names = Labeler::new(self.history);
             let text = text(&mut names);
             self.anomalies.push(Anomaly { kind, text, transactions: names.mentioned_txns() });
         }
@@ -136,13 +136,13 @@ impl<'a> Findings<'a> {
 }
 
 /// Labels transactions and keys for one anomaly's text, and records which ones were mentioned.
-pub(crate) struct Labels<'a> {
+pub(crate) struct Labeler<'a> {
     history: &'a History,
     transactions: Vec<usize>,
     keys: Vec<usize>,
 }
 
-impl<'a> Labels<'a> {
+impl<'a> Labeler<'a> {
     pub(crate) const fn new(history: &'a History) -> Self {
         Self { history, transactions: Vec::new(), keys: Vec::new() }
     }
@@ -170,7 +170,7 @@ impl<'a> Labels<'a> {
 
     pub(crate) fn txn_ref(&self, index: usize) -> TxnRef {
         let (record, steps) = (&self.history.records[index], self.history.steps_of(index));
-        let is_named = |step: &Step| self.keys.contains(&step.key);
+        let is_named = |step: &TxnStep| self.keys.contains(&step.key);
         let shows_all = steps.len() <= STEPS_SHOWN_MAX || !steps.iter().any(is_named);
         let shown = steps.iter().filter(|step| shows_all || is_named(step)).take(STEPS_SHOWN_MAX);
         let mut parts: Vec<String> = shown.map(|step| self.describe_step(step)).collect();
@@ -185,7 +185,7 @@ impl<'a> Labels<'a> {
         }
     }
 
-    fn describe_step(&self, step: &Step) -> String {
+    fn describe_step(&self, step: &TxnStep) -> String {
         let key = &self.history.keys[step.key].name;
         match &step.action {
             Action::Append(item) => format!("append {key} {}", self.format_value(*item)),

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::accesses::{Access, Accesses, Effect};
+use crate::accesses::{Access, Accesses, KeyEffect};
 use crate::anomaly::{Findings, Kind};
 use crate::history::{History, KeyType};
 
 /// One transaction's observed value of, and increment to, a counter or a sum of counters.
 #[derive(Clone, Copy)]
-struct Update {
+struct CounterAccess {
     transaction: usize,
     observed_value: Option<i128>,
     delta: i128,
@@ -20,7 +20,7 @@ struct Update {
 
 /// Reports values of the counter `key` that are out of bounds.
 pub(crate) fn check_bounds(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
-    let entries: Vec<Update> = accesses.of_key(key).map(counter_access).collect();
+    let entries: Vec<CounterAccess> = accesses.of_key(key).map(counter_access).collect();
     for (reader, found, bounds) in out_of_bounds_reads(accesses.history, &entries) {
         findings.add(Kind::WrongCount, |names| {
             let (reader, key) = (names.transaction(reader), names.key(key));
@@ -29,37 +29,37 @@ pub(crate) fn check_bounds(accesses: &Accesses<'_>, key: usize, findings: &mut F
     }
 }
 
-/// Reports transactions that saw all counters of a bank, and a sum that is out of bounds. A *bank* is a set
-/// of counters that transfers connect.
-pub(crate) fn check_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>) {
-    let banks = group_by_transfers(accesses);
-    let mut sizes = vec![0_usize; banks.len()];
-    for &bank in &banks {
-        sizes[bank] += 1;
+/// Reports transactions that read a whole set of counters connected by transfers, and saw an impossible sum.
+pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>) {
+    let set_of = group_by_transfers(accesses);
+    let mut sizes = vec![0_usize; set_of.len()];
+    for &set in &set_of {
+        sizes[set] += 1;
     }
-    let mut ledgers: BTreeMap<usize, Vec<Update>> = BTreeMap::new();
+    let mut updates_by_set: BTreeMap<usize, Vec<CounterAccess>> = BTreeMap::new();
     for &transaction in &accesses.txns_by_start {
-        let own = accesses.of_transaction(transaction).iter();
-        let mut own: Vec<&Access> = own.filter(|access| sizes[banks[access.key]] > 1).collect();
-        own.sort_by_key(|access| banks[access.key]);
-        for accounts in own.chunk_by(|one, other| banks[one.key] == banks[other.key]) {
-            let (bank, entries) =
-                (banks[accounts[0].key], accounts.iter().map(|it| counter_access(it)));
+        let txn_accesses = accesses.of_transaction(transaction).iter();
+        let mut txn_accesses: Vec<&Access> =
+            txn_accesses.filter(|access| sizes[set_of[access.key]] > 1).collect();
+        txn_accesses.sort_by_key(|access| set_of[access.key]);
+        for counters in txn_accesses.chunk_by(|one, other| set_of[one.key] == set_of[other.key]) {
+            let (set, entries) =
+                (set_of[counters[0].key], counters.iter().map(|it| counter_access(it)));
             let found: Option<i128> = entries.clone().map(|it| it.observed_value).sum();
-            let found = found.filter(|_| accounts.len() == sizes[bank]);
+            let found = found.filter(|_| counters.len() == sizes[set]);
             let delta = entries.map(|it| it.delta).sum();
-            ledgers.entry(bank).or_default().push(Update {
+            updates_by_set.entry(set).or_default().push(CounterAccess {
                 transaction,
                 observed_value: found,
                 delta,
             });
         }
     }
-    for (bank, entries) in ledgers {
+    for (set, entries) in updates_by_set {
         for (reader, found, bounds) in out_of_bounds_reads(accesses.history, &entries) {
             findings.add(Kind::WrongTotal, |names| {
-                let (reader, size) = (names.transaction(reader), sizes[bank]);
-                let key = &accesses.history.keys[bank].name;
+                let (reader, size) = (names.transaction(reader), sizes[set]);
+                let key = &accesses.history.keys[set].name;
                 format!(
                     "Transfers connect {size} counters, {key} among them. \
                      {reader} found a total of {found} in them, but it must be {bounds}."
@@ -69,12 +69,12 @@ pub(crate) fn check_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>)
     }
 }
 
-fn counter_access(access: &Access) -> Update {
-    let by = if let Some(Effect::Add { by }) = access.effect { by } else { 0 };
-    Update {
+fn counter_access(access: &Access) -> CounterAccess {
+    let delta = if let Some(KeyEffect::Add { delta }) = access.effect { delta } else { 0 };
+    CounterAccess {
         transaction: access.transaction,
         observed_value: access.observed.map(i128::from),
-        delta: by.into(),
+        delta: delta.into(),
     }
 }
 
@@ -90,8 +90,9 @@ fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
     let keys = &accesses.history.keys;
     let mut parents: Vec<usize> = (0..keys.len()).collect();
     for &transaction in &accesses.txns_by_start {
-        let own = accesses.of_transaction(transaction).iter();
-        let changed = own.filter(|it| keys[it.key].kind == KeyType::Counter && it.effect.is_some());
+        let txn_accesses = accesses.of_transaction(transaction).iter();
+        let changed =
+            txn_accesses.filter(|it| keys[it.key].kind == KeyType::Counter && it.effect.is_some());
         if changed.clone().map(|it| counter_access(it).delta).sum::<i128>() == 0 {
             for (one, other) in changed.clone().zip(changed.skip(1)) {
                 let (one, other) = (root(&mut parents, one.key), root(&mut parents, other.key));
@@ -103,28 +104,36 @@ fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
 }
 
 /// Returns each reader that saw an impossible value, with that value and the possible range.
-fn out_of_bounds_reads(history: &History, entries: &[Update]) -> Vec<(usize, i128, Bounds)> {
-    let record = |entry: &Update| &history.records[entry.transaction];
-    let begun = PrefixSums::new(entries, |entry| record(entry).start);
+fn out_of_bounds_reads(
+    history: &History,
+    entries: &[CounterAccess],
+) -> Vec<(usize, i128, CounterBounds)> {
+    let record = |entry: &CounterAccess| &history.records[entry.transaction];
+    let started = PrefixSums::new(entries, |entry| record(entry).start);
     let ended = PrefixSums::new(entries, |entry| record(entry).deadline());
     let impossible = entries.iter().filter_map(|entry| {
         let found = entry.observed_value?;
-        let may = begun.sum_while(|start| start <= record(entry).end);
-        let must = ended.sum_while(|end| end < record(entry).start);
-        // Subtract the reader's own increment from `may`, because the reader observed the value before incrementing it.
-        let low = must.positive + may.negative - entry.delta.min(0);
-        let high = must.negative + may.positive - entry.delta.max(0);
-        (found < low || high < found).then_some((entry.transaction, found, Bounds { low, high }))
+        let possible = started.sum_while(|start| start <= record(entry).end);
+        let certain = ended.sum_while(|end| end < record(entry).start);
+        // Subtract the reader's own increment from `possible`, because the reader observed the value before
+        // incrementing it.
+        let low = certain.positive + possible.negative - entry.delta.min(0);
+        let high = certain.negative + possible.positive - entry.delta.max(0);
+        (found < low || high < found).then_some((
+            entry.transaction,
+            found,
+            CounterBounds { low, high },
+        ))
     });
     impossible.collect()
 }
 
-struct Bounds {
+struct CounterBounds {
     low: i128,
     high: i128,
 }
 
-impl std::fmt::Display for Bounds {
+impl std::fmt::Display for CounterBounds {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { low, high } = self;
         if low == high { write!(f, "{low}") } else { write!(f, "between {low} and {high}") }
@@ -133,28 +142,31 @@ impl std::fmt::Display for Bounds {
 
 /// The separate sums of the positive and the negative increments.
 #[derive(Clone, Copy, Default)]
-struct Sums {
+struct IncrementSums {
     positive: i128,
     negative: i128,
 }
 
 /// Timestamps in ascending order, each with the sum of the increments up to that time.
-struct PrefixSums(Vec<(u64, Sums)>);
+struct PrefixSums(Vec<(u64, IncrementSums)>);
 
 impl PrefixSums {
-    fn new(entries: &[Update], time: impl Fn(&Update) -> u64) -> Self {
+    fn new(entries: &[CounterAccess], time: impl Fn(&CounterAccess) -> u64) -> Self {
         let mut timed: Vec<(u64, i128)> =
             entries.iter().filter(|it| it.delta != 0).map(|it| (time(it), it.delta)).collect();
         timed.sort_unstable();
-        let sums = timed.into_iter().scan(Sums::default(), |sum, (time, by)| {
-            *sum = Sums { positive: sum.positive + by.max(0), negative: sum.negative + by.min(0) };
+        let sums = timed.into_iter().scan(IncrementSums::default(), |sum, (time, delta)| {
+            *sum = IncrementSums {
+                positive: sum.positive + delta.max(0),
+                negative: sum.negative + delta.min(0),
+            };
             Some((time, *sum))
         });
         Self(sums.collect())
     }
 
-    fn sum_while(&self, is_early: impl Fn(u64) -> bool) -> Sums {
+    fn sum_while(&self, is_early: impl Fn(u64) -> bool) -> IncrementSums {
         let count = self.0.partition_point(|&(time, _)| is_early(time));
-        self.0[..count].last().map_or_else(Sums::default, |&(_, sum)| sum)
+        self.0[..count].last().map_or_else(IncrementSums::default, |&(_, sum)| sum)
     }
 }

@@ -18,7 +18,7 @@ pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
     let mut is_explained = vec![false; graph.node_count];
     let mut walk = CycleSearch {
         graph,
-        marks: vec![VisitState::OutsideComponent; graph.node_count],
+        visit_states: vec![VisitState::OutsideComponent; graph.node_count],
         edges_followed: 0,
     };
     for last in [WriteWrite, WriteRead, ReadWrite, RealTime] {
@@ -85,7 +85,7 @@ fn strong_components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
 struct CycleSearch<'a> {
     graph: &'a Graph,
     /// The search state of each node. All are reset to `OutsideComponent` after each component.
-    marks: Vec<VisitState<'a>>,
+    visit_states: Vec<VisitState<'a>>,
     edges_followed: usize,
 }
 
@@ -101,7 +101,7 @@ impl<'a> CycleSearch<'a> {
     fn short_cycle(&mut self, nodes: &[usize], last: Dependency) -> Vec<Edge> {
         let graph = self.graph;
         for &node in nodes {
-            self.marks[node] = VisitState::Unreached;
+            self.visit_states[node] = VisitState::Unreached;
         }
         self.edges_followed = 0;
         let (mut best, mut best_length) = (None, usize::MAX);
@@ -117,7 +117,7 @@ impl<'a> CycleSearch<'a> {
             }
         }
         for &node in nodes {
-            self.marks[node] = VisitState::OutsideComponent;
+            self.visit_states[node] = VisitState::OutsideComponent;
         }
         best.expect("every node of a component is on a cycle, and junctions alone form none")
     }
@@ -127,7 +127,7 @@ impl<'a> CycleSearch<'a> {
         let graph: &'a Graph = self.graph;
         let (mut queue, mut reached) = (VecDeque::from([(start, 0)]), Vec::new());
         while let Some((node, distance)) = queue.pop_front()
-            && matches!(self.marks[start], VisitState::Unreached)
+            && matches!(self.visit_states[start], VisitState::Unreached)
         {
             let distance = distance + usize::from(!graph.is_junction(node));
             if distance >= limit {
@@ -135,8 +135,8 @@ impl<'a> CycleSearch<'a> {
             }
             for edge in graph.edges_from(node).iter().take_while(|it| it.dependency <= last) {
                 self.edges_followed += 1;
-                if matches!(self.marks[edge.to()], VisitState::Unreached) {
-                    self.marks[edge.to()] = VisitState::ReachedBy(edge);
+                if matches!(self.visit_states[edge.to()], VisitState::Unreached) {
+                    self.visit_states[edge.to()] = VisitState::ReachedBy(edge);
                     reached.push(edge.to());
                     // An auxiliary junction node does not count towards the cycle's length.
                     if graph.is_junction(edge.to()) {
@@ -149,13 +149,13 @@ impl<'a> CycleSearch<'a> {
         }
         let (mut cycle, mut node) = (Vec::new(), start);
         while let VisitState::ReachedBy(edge) =
-            std::mem::replace(&mut self.marks[node], VisitState::Unreached)
+            std::mem::replace(&mut self.visit_states[node], VisitState::Unreached)
         {
             cycle.push(*edge);
             node = edge.from();
         }
         for node in reached {
-            self.marks[node] = VisitState::Unreached;
+            self.visit_states[node] = VisitState::Unreached;
         }
         cycle.reverse();
         (!cycle.is_empty()).then_some(cycle)

@@ -1,6 +1,6 @@
 //! Classifies a dependency cycle, and describes its edges.
 
-use crate::anomaly::{Findings, Kind, Labels};
+use crate::anomaly::{Findings, Kind, Labeler};
 use crate::graph::{Dependency, Edge, Evidence, Graph};
 
 /// A dependency between two transactions: one edge, or a path through auxiliary junction nodes.
@@ -27,7 +27,8 @@ pub(crate) fn report_cycle(graph: &Graph, cycle: &[Edge], findings: &mut Finding
         for link in shown {
             names.transaction(link.from);
         }
-        let mut text: Vec<String> = shown.iter().map(|link| describe_link(link, names)).collect();
+        let mut text: Vec<String> =
+            shown.iter().map(|link| describe_dependency(link, names)).collect();
         if shown.len() < links.len() {
             text.push(format!("{} more steps lead back to T1.", links.len() - shown.len()));
         }
@@ -59,7 +60,7 @@ fn classify_cycle(links: &[TxnDependency]) -> Kind {
     }
 }
 
-fn describe_link(link: &TxnDependency, names: &mut Labels<'_>) -> String {
+fn describe_dependency(link: &TxnDependency, names: &mut Labeler<'_>) -> String {
     let (from, to) = (names.transaction(link.from), names.transaction(link.to));
     let reason = match link.dependency {
         Dependency::WriteWrite => format!("{to} wrote {} after {from} did", names.key(link.key)),
@@ -74,12 +75,14 @@ fn describe_link(link: &TxnDependency, names: &mut Labels<'_>) -> String {
     format!("{from} precedes {to}, because {reason}.{}", evidence.unwrap_or_default())
 }
 
-fn describe_evidence(evidence: Evidence, link: &TxnDependency, names: &mut Labels<'_>) -> String {
+fn describe_evidence(evidence: Evidence, link: &TxnDependency, names: &mut Labeler<'_>) -> String {
     match evidence {
-        Evidence::Time { earlier: ended, later_txn: began } => {
-            let deed = if began == link.to { "wrote" } else { "read" };
-            let (ended, began) = (names.transaction(ended), names.transaction(began));
-            format!("{began} {deed} it after the end of {ended}, which wrote or read the older one")
+        Evidence::Time { earlier: ended, later_txn: started } => {
+            let verb = if started == link.to { "wrote" } else { "read" };
+            let (ended, started) = (names.transaction(ended), names.transaction(started));
+            format!(
+                "{started} {verb} it after the end of {ended}, which wrote or read the older one"
+            )
         }
         Evidence::Snapshot { reader } => {
             let reader = names.transaction(reader);

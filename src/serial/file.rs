@@ -1,6 +1,6 @@
-//! The lines of a history's file, which `schema/transactions.md` describes.
+//! Parses and encodes the lines of a history file (`schema/transactions.md`).
 //!
-//! People write this format by hand in their own clients, so each mistake gets a message of its own.
+//! People write this format by hand in their own clients, so each kind of error has its own message.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -131,7 +131,7 @@ fn parse_operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, I
     };
     let key = parse_value("the key", key)?;
     let optional =
-        |what, json: &Json| (!json.is_null()).then(|| parse_value(what, json)).transpose();
+        |field, json: &Json| (!json.is_null()).then(|| parse_value(field, json)).transpose();
     Ok(Some(match (name.as_str(), rest) {
         ("append", [element]) => {
             Operation::Append { key, value: parse_value("the value", element)? }
@@ -179,22 +179,22 @@ fn deny_unknown(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), 
     fields.keys().next().map_or(Ok(()), |name| Err(unknown(name)))
 }
 
-fn parse_time(what: &str, json: &Json) -> Result<u64, InputError> {
+fn parse_time(field: &str, json: &Json) -> Result<u64, InputError> {
     let remedy =
         "give a whole number that is not negative, such as a monotonic clock's nanoseconds";
-    json.as_u64().ok_or_else(|| invalid(what, json, remedy))
+    json.as_u64().ok_or_else(|| invalid(field, json, remedy))
 }
 
-fn parse_integer(what: &str, json: &Json) -> Result<i64, InputError> {
-    match parse_value(what, json).map(Value::canonical) {
+fn parse_integer(field: &str, json: &Json) -> Result<i64, InputError> {
+    match parse_value(field, json).map(Value::canonical) {
         Ok(Value::Integer(number)) => Ok(number),
-        _ => Err(invalid(what, json, "give a signed 64-bit integer")),
+        _ => Err(invalid(field, json, "give a signed 64-bit integer")),
     }
 }
 
-fn parse_value(what: &str, json: &Json) -> Result<Value, InputError> {
+fn parse_value(field: &str, json: &Json) -> Result<Value, InputError> {
     let value = json.as_str().map(Value::from).or_else(|| json.as_i64().map(Value::from));
-    value.ok_or_else(|| invalid(what, json, "give a string or a signed 64-bit integer"))
+    value.ok_or_else(|| invalid(field, json, "give a string or a signed 64-bit integer"))
 }
 
 fn to_json(value: &Value) -> Json {
@@ -204,15 +204,15 @@ fn to_json(value: &Value) -> Json {
     }
 }
 
-fn invalid(what: &str, json: &Json, remedy: &'static str) -> InputError {
-    InputError::new(format!("{what} is {}", json_excerpt(json)), remedy)
+fn invalid(field: &str, json: &Json, remedy: &'static str) -> InputError {
+    InputError::new(format!("{field} is {}", json_excerpt(json)), remedy)
 }
 
 fn json_excerpt(json: &Json) -> String {
     let text = json.to_string();
     match text.char_indices().nth(CHARACTERS_SHOWN_MAX) {
         None => text,
-        Some((cut, _)) => format!("{}…", &text[..cut]),
+        Some((end, _)) => format!("{}…", &text[..end]),
     }
 }
 

@@ -55,14 +55,14 @@ impl Edge {
     }
 }
 
-pub(crate) struct Builder {
+pub(crate) struct GraphBuilder {
     txn_count: usize,
     node_count: usize,
     edges: Vec<Edge>,
     evidence: Vec<Evidence>,
 }
 
-impl Builder {
+impl GraphBuilder {
     pub(crate) const fn new(txn_count: usize) -> Self {
         Self { txn_count, node_count: txn_count, edges: Vec::new(), evidence: Vec::new() }
     }
@@ -87,13 +87,13 @@ impl Builder {
     /// precedes the one after its end. Equal timestamps imply no order, because a clock may be coarse.
     pub(crate) fn add_real_time(&mut self, accesses: &Accesses<'_>) {
         let records = &accesses.history.records;
-        let (mut running, mut moment) = (accesses.txns_by_end.as_slice(), None);
+        let (mut running, mut time_node) = (accesses.txns_by_end.as_slice(), None);
         for &transaction in &accesses.txns_by_start {
             let start = records[transaction].start;
             let count = running.iter().take_while(|&&it| records[it].end < start).count();
             if count > 0 {
                 let next = self.add_junction();
-                if let Some(previous) = moment.replace(next) {
+                if let Some(previous) = time_node.replace(next) {
                     self.add_edge(previous, next, Dependency::FromJunction, 0);
                 }
                 for &ended in &running[..count] {
@@ -101,8 +101,8 @@ impl Builder {
                 }
                 running = &running[count..];
             }
-            if let Some(moment) = moment {
-                self.add_edge(moment, transaction, Dependency::FromJunction, 0);
+            if let Some(time_node) = time_node {
+                self.add_edge(time_node, transaction, Dependency::FromJunction, 0);
             }
         }
     }

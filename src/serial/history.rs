@@ -12,14 +12,14 @@ use crate::transaction::{Operation, Outcome, Transaction, Value};
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct History {
-    pub(crate) records: Vec<Record>,
-    pub(crate) keys: Vec<Key>,
+    pub(crate) records: Vec<TxnRecord>,
+    pub(crate) keys: Vec<KeyInfo>,
     pub(crate) values: Vec<InternedValue>,
-    steps: Vec<Step>,
+    steps: Vec<TxnStep>,
     /// The concatenated value IDs of all list reads. They take most of a history's memory.
     list_elements: Vec<u32>,
-    key_numbers: Map<Value, usize>,
-    item_numbers: Map<(usize, Value), usize>,
+    key_ids: Map<Value, usize>,
+    value_ids: Map<(usize, Value), usize>,
     /// The sum of the absolute values of all increments. It is bounded, so that no sum of increments overflows.
     abs_increment_sum: u64,
 }
@@ -60,7 +60,7 @@ impl InputError {
 }
 
 #[derive(Debug)]
-pub(crate) struct Record {
+pub(crate) struct TxnRecord {
     pub(crate) client: Value,
     pub(crate) start: u64,
     pub(crate) end: u64,
@@ -68,7 +68,7 @@ pub(crate) struct Record {
     steps: Range<usize>,
 }
 
-impl Record {
+impl TxnRecord {
     /// Returns the latest time at which the transaction can have taken effect.
     pub(crate) fn deadline(&self) -> u64 {
         if self.outcome == Outcome::Ok { self.end } else { u64::MAX }
@@ -76,7 +76,7 @@ impl Record {
 }
 
 #[derive(Debug)]
-pub(crate) struct Key {
+pub(crate) struct KeyInfo {
     pub(crate) name: Value,
     pub(crate) kind: KeyType,
     /// The ID of the value that represents this key's absence.
@@ -103,7 +103,7 @@ pub(crate) struct InternedValue {
 }
 
 #[derive(Debug)]
-pub(crate) struct Step {
+pub(crate) struct TxnStep {
     pub(crate) key: usize,
     pub(crate) action: Action,
 }
@@ -138,7 +138,13 @@ impl History {
                 self.steps.push(step);
             }
         }
-        self.records.push(Record { client, start, end, outcome, steps: first..self.steps.len() });
+        self.records.push(TxnRecord {
+            client,
+            start,
+            end,
+            outcome,
+            steps: first..self.steps.len(),
+        });
         Ok(())
     }
 
@@ -155,7 +161,7 @@ impl History {
         }
     }
 
-    pub(crate) fn steps_of(&self, transaction: usize) -> &[Step] {
+    pub(crate) fn steps_of(&self, transaction: usize) -> &[TxnStep] {
         &self.steps[self.records[transaction].steps.clone()]
     }
 
@@ -172,18 +178,18 @@ impl History {
         }
     }
 
-    fn intern(&mut self, operation: Operation, outcome: Outcome) -> Result<Step, InputError> {
+    fn intern(&mut self, operation: Operation, outcome: Outcome) -> Result<TxnStep, InputError> {
         let key = self.intern_key(operation.key().clone());
         let (usage, action) = match operation {
             Operation::Append { value, .. } => {
-                let item = self.intern_item(key, Some(value));
+                let item = self.intern_value(key, Some(value));
                 if outcome != Outcome::Failed {
                     self.record_append(key, item)?;
                 }
                 (KeyType::List, Action::Append(item))
             }
             Operation::Write { value, .. } => {
-                (KeyType::Register, Action::Write(self.intern_item(key, value)))
+                (KeyType::Register, Action::Write(self.intern_value(key, value)))
             }
             Operation::Increment { by, result, .. } => {
                 self.record_increment(by)?;
@@ -192,24 +198,24 @@ impl History {
             }
             Operation::Read { value, .. } => {
                 let usage = if value.is_some() { KeyType::Scalar } else { KeyType::Unknown };
-                (usage, Action::Read(self.intern_item(key, value)))
+                (usage, Action::Read(self.intern_value(key, value)))
             }
             Operation::ReadList { values, .. } => {
                 let first = self.list_elements.len();
                 for value in values {
-                    let item = self.intern_item(key, Some(value));
+                    let item = self.intern_value(key, Some(value));
                     self.list_elements.push(to_u32(item));
                 }
                 (KeyType::List, Action::ReadList(first..self.list_elements.len()))
             }
         };
         self.infer_type(key, usage)?;
-        Ok(Step { key, action })
+        Ok(TxnStep { key, action })
     }
 
     fn intern_key(&mut self, name: Value) -> usize {
-        *self.key_numbers.entry(name.canonical()).or_insert_with_key(|name| {
-            self.keys.push(Key {
+        *self.key_ids.entry(name.canonical()).or_insert_with_key(|name| {
+            self.keys.push(KeyInfo {
                 name: name.clone(),
                 kind: KeyType::Unknown,
                 nil_id: self.values.len(),
@@ -219,9 +225,9 @@ impl History {
         })
     }
 
-    fn intern_item(&mut self, key: usize, value: Option<Value>) -> usize {
+    fn intern_value(&mut self, key: usize, value: Option<Value>) -> usize {
         let Some(value) = value else { return self.keys[key].nil_id };
-        *self.item_numbers.entry((key, value.canonical())).or_insert_with_key(|(_, value)| {
+        *self.value_ids.entry((key, value.canonical())).or_insert_with_key(|(_, value)| {
             self.values.push(InternedValue { value: Some(value.clone()), is_appended: false });
             self.values.len() - 1
         })
@@ -239,8 +245,8 @@ impl History {
         Ok(())
     }
 
-    fn record_increment(&mut self, by: i64) -> Result<(), InputError> {
-        self.abs_increment_sum = self.abs_increment_sum.saturating_add(by.unsigned_abs());
+    fn record_increment(&mut self, delta: i64) -> Result<(), InputError> {
+        self.abs_increment_sum = self.abs_increment_sum.saturating_add(delta.unsigned_abs());
         if self.abs_increment_sum > ABS_INCREMENT_SUM_MAX {
             let cause = "the sizes of all increments add up to more than 2^61";
             return Err(InputError::new(cause, "use smaller increments"));
@@ -249,7 +255,7 @@ impl History {
     }
 
     fn infer_type(&mut self, key: usize, new: KeyType) -> Result<(), InputError> {
-        let Key { name, kind, .. } = &mut self.keys[key];
+        let KeyInfo { name, kind, .. } = &mut self.keys[key];
         match (*kind, new) {
             (KeyType::Unknown, _) | (KeyType::Scalar, KeyType::Register | KeyType::Counter) => {
                 *kind = new;

@@ -36,8 +36,7 @@
 
 mod accesses;
 mod anomaly;
-mod chain;
-mod choices;
+mod candidates;
 mod counters;
 mod cycles;
 mod explanation;
@@ -54,6 +53,7 @@ mod search;
 mod tests;
 mod transaction;
 mod verdict;
+mod writer_chain;
 
 pub use anomaly::{Anomaly, Kind, TxnRef};
 pub use file::Header;

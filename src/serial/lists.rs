@@ -1,14 +1,14 @@
 //! Lists that only grow. The longest read of a list gives the order of its appends, and every other read
 //! must be a prefix of it.
 
-use crate::accesses::{Accesses, Effect, Origin, to_index, to_state};
+use crate::accesses::{Accesses, KeyEffect, ValueOrigin, to_index, to_state};
 use crate::anomaly::{Findings, Kind};
-use crate::chain::{self, WriterChain};
-use crate::graph::{Builder, Dependency};
+use crate::graph::{Dependency, GraphBuilder};
 use crate::history::{Action, History, KeyType};
+use crate::writer_chain::{self, WriterChain};
 
 #[derive(Clone, Copy, Default)]
-struct Read<'a> {
+struct ListRead<'a> {
     reader: usize,
     key: usize,
     elements: &'a [u32],
@@ -16,44 +16,44 @@ struct Read<'a> {
 
 /// One element of a list, as part of its transaction's appends to that list.
 #[derive(Clone, Copy)]
-struct Element {
+struct AppendedElement {
     writer: usize,
     ordinal: usize,
     append_count: usize,
 }
 
 /// The longest read of each list.
-pub(crate) struct Lists<'a> {
+pub(crate) struct ListChecker<'a> {
     /// The longest read of each key; empty for keys that are not lists.
-    longest_reads: Vec<Read<'a>>,
+    longest_reads: Vec<ListRead<'a>>,
 }
 
-impl<'a> Lists<'a> {
+impl<'a> ListChecker<'a> {
     /// Reports list reads that no sequence of atomic transactions explains, and marks the writer of every element that
     /// was read as committed.
     pub(crate) fn check(accesses: &mut Accesses<'a>, findings: &mut Findings<'_>) -> Self {
         let history = accesses.history;
-        let mut longest = vec![Read::default(); history.keys.len()];
+        let mut longest = vec![ListRead::default(); history.keys.len()];
         for read in list_reads(history) {
             if read.elements.len() > longest[read.key].elements.len() {
                 longest[read.key] = read;
             }
         }
-        let mut is_sound = vec![false; longest.len()];
+        let mut is_valid = vec![false; longest.len()];
         for (key, read) in longest.iter().enumerate() {
-            is_sound[key] = check_elements(accesses, read, findings);
+            is_valid[key] = check_elements(accesses, read, findings);
         }
         for read in list_reads(history) {
             let other = &longest[read.key];
-            if is_sound[read.key] && !other.elements.starts_with(read.elements) {
-                is_sound[read.key] = false;
+            if is_valid[read.key] && !other.elements.starts_with(read.elements) {
+                is_valid[read.key] = false;
                 if check_elements(accesses, &read, findings) {
                     report_divergence(&read, other, findings);
                 }
             }
         }
         for (key, read) in longest.iter().enumerate() {
-            if is_sound[key] && history.keys[key].kind == KeyType::List {
+            if is_valid[key] && history.keys[key].kind == KeyType::List {
                 check_atomic(accesses, key, read.elements, findings);
                 for &item in read.elements {
                     let writer = look_up_element(accesses, item).writer;
@@ -66,14 +66,14 @@ impl<'a> Lists<'a> {
 
     /// Adds the dependency edges for the list `key`. They order all accesses except unread appends, whose order is
     /// irrelevant.
-    pub(crate) fn add_edges(&self, accesses: &Accesses<'_>, key: usize, graph: &mut Builder) {
+    pub(crate) fn add_edges(&self, accesses: &Accesses<'_>, key: usize, graph: &mut GraphBuilder) {
         let elements = self.longest_reads[key].elements;
         let placed = (0..).zip(elements.iter().map(|&item| look_up_element(accesses, item)));
         let mut chain: WriterChain =
             placed.filter(|(_, it)| it.ordinal == 0).map(|(at, it)| (at, it.writer)).collect();
         let mut seen: Vec<usize> = chain.iter().map(|&(_, writer)| writer).collect();
         seen.sort_unstable();
-        let mut beyond = None;
+        let mut end_node = None;
         for access in accesses.of_key(key).filter(|access| access.effect.is_some()) {
             let writer = access.transaction;
             if !accesses.is_committed[writer] || seen.binary_search(&writer).is_ok() {
@@ -83,38 +83,42 @@ impl<'a> Lists<'a> {
             if access.observed == Some(end) {
                 chain.push((end, writer));
             } else {
-                let junction = *beyond.get_or_insert_with(|| graph.add_junction());
+                let junction = *end_node.get_or_insert_with(|| graph.add_junction());
                 graph.add_edge(junction, writer, Dependency::FromJunction, key);
             }
         }
-        chain::add_edges(accesses, key, &chain, beyond, graph);
+        writer_chain::add_edges(accesses, key, &chain, end_node, graph);
     }
 }
 
-fn list_reads(history: &History) -> impl Iterator<Item = Read<'_>> {
+fn list_reads(history: &History) -> impl Iterator<Item = ListRead<'_>> {
     (0..history.records.len()).flat_map(move |reader| {
         history.steps_of(reader).iter().filter_map(move |step| match &step.action {
             Action::ReadList(range) => {
-                Some(Read { reader, key: step.key, elements: history.list_contents(range) })
+                Some(ListRead { reader, key: step.key, elements: history.list_contents(range) })
             }
             _ => None,
         })
     })
 }
 
-fn look_up_element(accesses: &Accesses<'_>, item: u32) -> Element {
-    let Origin::OneWriter { access, ordinal } = accesses.origins[item as usize] else {
+fn look_up_element(accesses: &Accesses<'_>, item: u32) -> AppendedElement {
+    let ValueOrigin::OneWriter { access, ordinal } = accesses.origins[item as usize] else {
         unreachable!("the origin of element {item} was checked");
     };
     let access = &accesses.all[access];
-    let Some(Effect::Append { count }) = access.effect else { unreachable!("{access:?}") };
-    Element { writer: access.transaction, ordinal, append_count: count }
+    let Some(KeyEffect::Append { count }) = access.effect else { unreachable!("{access:?}") };
+    AppendedElement { writer: access.transaction, ordinal, append_count: count }
 }
 
 /// Checks that each element was appended, appears once, and is adjacent to its transaction's other appends. Returns
 /// whether the read is valid.
-fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findings<'_>) -> bool {
-    let &Read { reader, key, elements } = read;
+fn check_elements(
+    accesses: &Accesses<'_>,
+    read: &ListRead<'_>,
+    findings: &mut Findings<'_>,
+) -> bool {
+    let &ListRead { reader, key, elements } = read;
     if elements.iter().any(|&item| accesses.report_origin(reader, key, item as usize, findings)) {
         return false;
     }
@@ -148,8 +152,8 @@ fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findi
 }
 
 /// Returns an element of the first transaction whose appends are not contiguous. The last transaction may be incomplete.
-fn first_split_append(accesses: &Accesses<'_>, elements: &[u32]) -> Option<Element> {
-    let mut unfinished: Option<Element> = None;
+fn first_split_append(accesses: &Accesses<'_>, elements: &[u32]) -> Option<AppendedElement> {
+    let mut unfinished: Option<AppendedElement> = None;
     for &item in elements {
         let next = look_up_element(accesses, item);
         match unfinished {
@@ -190,7 +194,7 @@ fn check_atomic(
     }
 }
 
-fn report_divergence(read: &Read<'_>, longer: &Read<'_>, findings: &mut Findings<'_>) {
+fn report_divergence(read: &ListRead<'_>, longer: &ListRead<'_>, findings: &mut Findings<'_>) {
     findings.add(Kind::DivergentList, |names| {
         let same = read.elements.iter().zip(longer.elements).take_while(|(a, b)| a == b).count();
         let [one, other] = [read, longer].map(|it| {

@@ -1,5 +1,5 @@
-//! A small database with concurrent clients, to test and measure the check with. It is strictly
-//! serializable unless it is given a flaw.
+//! A small model database with concurrent clients, for testing and benchmarking the checker. It is strictly
+//! serializable unless a bug is planted in it.
 
 use std::collections::BTreeMap;
 
@@ -85,19 +85,19 @@ pub enum Flaw {
 }
 
 /// Runs the model database, and yields its transactions in order of completion.
-pub fn generate(shape: &Config) -> impl Iterator<Item = Transaction> + use<> {
-    let mut model = Model {
-        config: shape.clone(),
-        random: Rng::with_seed(shape.seed),
+pub fn generate(config: &Config) -> impl Iterator<Item = Transaction> + use<> {
+    let mut model = ModelDatabase {
+        config: config.clone(),
+        random: Rng::with_seed(config.seed),
         now: 0,
         started_count: 0,
         last_value: 0,
         store: Store::new(),
         replica: Store::new(),
-        open_txns: (0..shape.client_count).map(|_| None).collect(),
+        open_txns: (0..config.client_count).map(|_| None).collect(),
         delayed_txns: Vec::new(),
     };
-    std::iter::repeat_with(move || model.tick()).flatten().take(shape.transaction_count)
+    std::iter::repeat_with(move || model.tick()).flatten().take(config.transaction_count)
 }
 
 type Store = BTreeMap<Value, StoredValue>;
@@ -105,7 +105,7 @@ type Store = BTreeMap<Value, StoredValue>;
 /// A key's contents: the elements of a list, or the single value of a register or counter.
 type StoredValue = Vec<Value>;
 
-struct Model {
+struct ModelDatabase {
     config: Config,
     random: Rng,
     now: u64,
@@ -125,10 +125,10 @@ struct OpenTxn {
     snapshot: Option<Store>,
 }
 
-impl Model {
+impl ModelDatabase {
     /// Lets one client take one step, and returns its transaction if that has ended.
     fn tick(&mut self) -> Option<Transaction> {
-        // Time sometimes stands still, as a coarse clock does.
+        // Sometimes advance the time by zero, to simulate a coarse clock.
         self.now += self.random.u64(..3);
         if !self.delayed_txns.is_empty() && self.random.usize(..4 * self.config.client_count) == 0 {
             let mut operations =
@@ -144,10 +144,10 @@ impl Model {
                 (self.started_count < self.config.transaction_count).then(|| self.begin(client));
             return None;
         };
-        let Some(piece) = running.batches.pop() else {
+        let Some(batch) = running.batches.pop() else {
             return Some(Transaction { end: self.now, ..running.transaction });
         };
-        self.execute_batch(&mut running, &piece);
+        self.execute_batch(&mut running, &batch);
         self.open_txns[client] = Some(running);
         None
     }
@@ -185,9 +185,9 @@ impl Model {
         OpenTxn { transaction, batches, snapshot: has_snapshot.then(|| self.store.clone()) }
     }
 
-    fn execute_batch(&mut self, running: &mut OpenTxn, piece: &[usize]) {
+    fn execute_batch(&mut self, running: &mut OpenTxn, batch: &[usize]) {
         let Transaction { operations, outcome, .. } = &mut running.transaction;
-        let (flaw, strikes) = (self.config.flaw, self.random.u8(..8) == 0);
+        let (flaw, bug_fires) = (self.config.flaw, self.random.u8(..8) == 0);
         if let Some(snapshot) = &mut running.snapshot {
             let mut written = operations.iter().filter(|it| !is_read(it)).map(Operation::key);
             let conflicts = written.any(|key| snapshot.get(key) != self.store.get(key));
@@ -199,15 +199,15 @@ impl Model {
             }
         } else if flaw == Some(Flaw::StaleReplica) && operations.iter().all(is_read) {
             execute_all(&mut self.replica, operations);
-        } else if flaw == Some(Flaw::LosesLastOperation) && strikes {
+        } else if flaw == Some(Flaw::LosesLastOperation) && bug_fires {
             let mut kept = operations[..operations.len() - 1].to_vec();
             execute_all(&mut self.store.clone(), operations);
             execute_all(&mut self.store, &mut kept);
         } else {
-            for &at in piece {
+            for &at in batch {
                 execute_operation(&mut self.store, &mut operations[at]);
             }
-            if flaw == Some(Flaw::ExecutesTwice) && strikes {
+            if flaw == Some(Flaw::ExecutesTwice) && bug_fires {
                 execute_all(&mut self.store, &mut operations.clone());
             }
         }
@@ -275,19 +275,20 @@ fn execute_all(store: &mut Store, operations: &mut [Operation]) {
 
 /// Executes an operation, and fills in its result.
 fn execute_operation(store: &mut Store, operation: &mut Operation) {
-    let held = store.entry(operation.key().clone()).or_default();
+    let stored = store.entry(operation.key().clone()).or_default();
     match operation {
-        Operation::Append { value, .. } => held.push(value.clone()),
-        Operation::Write { value, .. } => *held = value.iter().cloned().collect(),
+        Operation::Append { value, .. } => stored.push(value.clone()),
+        Operation::Write { value, .. } => *stored = value.iter().cloned().collect(),
         Operation::Increment { by, result, .. } => {
-            let sum = *by + if let [Value::Integer(old)] = held[..] { old } else { 0 };
-            *held = vec![sum.into()];
+            let sum = *by + if let [Value::Integer(old)] = stored[..] { old } else { 0 };
+            *stored = vec![sum.into()];
             *result = result.map(|_| sum);
         }
-        Operation::Read { value, .. } => *value = held.first().cloned(),
-        Operation::ReadList { values, .. } => values.clone_from(held),
+        Operation::Read { value, .. } => *value = stored.first().cloned(),
+        Operation::ReadList { values, .. } => values.clone_from(stored),
     }
 }
 
-/// The operations after which a list is replaced. Every read returns the whole list, so long ones would be quadratic.
+/// The number of operations after which a list is replaced. Every read returns the whole list, so long lists would have
+/// quadratic cost.
 const OPERATIONS_PER_LIST: i64 = 32;

@@ -10,9 +10,9 @@
 //! All of the earlier version then precede the later one's writer. The last two rules can hold for
 //! quadratically many pairs, so only the closest pairs get edges. The search enforces the rest.
 
-use crate::accesses::{Access, Accesses, Origin, to_index};
+use crate::accesses::{Access, Accesses, ValueOrigin, to_index};
 use crate::anomaly::Findings;
-use crate::graph::{Builder, Dependency, Evidence};
+use crate::graph::{Dependency, Evidence, GraphBuilder};
 use crate::history::{KeyType, to_u32};
 
 /// Reports reads of `key` that have no writer, and records that the only writer of a value that was read has committed.
@@ -21,10 +21,10 @@ pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mu
         let read = accesses.all[index];
         let Some(item) = read.observed.map(to_index) else { continue };
         match accesses.origins[item] {
-            Origin::OneWriter { access, .. } if access == index => {
+            ValueOrigin::OneWriter { access, .. } if access == index => {
                 read.report_future_read(findings);
             }
-            Origin::OneWriter { access, .. } => {
+            ValueOrigin::OneWriter { access, .. } => {
                 accesses.is_committed[accesses.all[access].transaction] = true;
             }
             _ => _ = accesses.report_origin(read.transaction, key, item, findings),
@@ -33,7 +33,7 @@ pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mu
 }
 
 /// Adds to `graph` the dependencies that follow from reads and writes of all register keys.
-pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut Builder) {
+pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut GraphBuilder) {
     let keys = accesses.history.keys.iter().enumerate();
     let mut versions =
         Versions { accesses, graph, all: Vec::new(), version_of: vec![0; accesses.all.len()] };
@@ -69,7 +69,7 @@ struct Version {
 
 struct Versions<'a> {
     accesses: &'a Accesses<'a>,
-    graph: &'a mut Builder,
+    graph: &'a mut GraphBuilder,
     /// The versions of all keys processed so far: each key's initial version, then the rest by writer start time.
     all: Vec<Version>,
     /// For each access that is a committed write, the index of its version in `all`.
@@ -111,7 +111,7 @@ impl Versions<'_> {
         let accesses = self.accesses;
         let mut reads: Vec<(&Access, usize)> = Vec::new();
         for access in accesses.of_key(key) {
-            let is_initial = |found| accesses.origins[to_index(found)] == Origin::Initial;
+            let is_initial = |found| accesses.origins[to_index(found)] == ValueOrigin::Initial;
             let absence = access.observed.is_some_and(is_initial).then_some(initial);
             reads.extend(self.version_read_by(access).or(absence).map(|version| (access, version)));
         }
@@ -141,11 +141,11 @@ impl Versions<'_> {
         }
     }
 
-    /// The written version that `access` found, if it read a register's unique value.
+    /// Returns the index of the version that `access` read, if it read a register value with a single writer.
     fn version_read_by(&self, access: &Access) -> Option<usize> {
         let is_register = self.accesses.history.keys[access.key].kind == KeyType::Register;
         match self.accesses.origins[to_index(access.observed.filter(|_| is_register)?)] {
-            Origin::OneWriter { access, .. } => Some(self.version_of[access] as usize),
+            ValueOrigin::OneWriter { access, .. } => Some(self.version_of[access] as usize),
             _ => None,
         }
     }

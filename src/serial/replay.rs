@@ -36,21 +36,21 @@ pub(crate) fn is_valid_order(history: &History, order: &[usize]) -> bool {
 }
 
 /// Executes one action, and returns whether its result matches the recorded one.
-fn replay_action(history: &History, key: usize, action: &Action, held: &mut KeyState) -> bool {
+fn replay_action(history: &History, key: usize, action: &Action, state: &mut KeyState) -> bool {
     let key = &history.keys[key];
     match action {
-        Action::Append(item) => held.list.push(to_u32(*item)),
-        Action::Write(item) => held.register = Some(*item),
+        Action::Append(item) => state.list.push(to_u32(*item)),
+        Action::Write(item) => state.register = Some(*item),
         Action::Increment { by, result } => {
-            held.counter += by;
-            return result.is_none_or(|result| result == held.counter);
+            state.counter += by;
+            return result.is_none_or(|result| result == state.counter);
         }
-        Action::ReadList(elements) => return held.list == history.list_contents(elements),
+        Action::ReadList(elements) => return state.list == history.list_contents(elements),
         Action::Read(item) => {
             return match key.kind {
-                KeyType::List => held.list.is_empty(),
-                KeyType::Counter => history.counter_value(*item) == Some(held.counter),
-                _ => held.register.unwrap_or(key.nil_id) == *item,
+                KeyType::List => state.list.is_empty(),
+                KeyType::Counter => history.counter_value(*item) == Some(state.counter),
+                _ => state.register.unwrap_or(key.nil_id) == *item,
             };
         }
     }

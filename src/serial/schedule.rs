@@ -1,26 +1,26 @@
 //! A partial serial order, which the search extends and truncates at its end.
 
-use crate::accesses::{Access, Accesses, Effect, to_index, to_state};
+use crate::accesses::{Access, Accesses, KeyEffect, to_index, to_state};
 use crate::graph::Graph;
 use crate::history::{KeyType, to_u32};
 
-/// The two ways in which an access can involve its key. One access may do both.
+/// Whether a transaction reads or writes a key. One access may have both roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum AccessRole {
     Reader,
     Writer,
 }
 
 /// Why a transaction cannot be appended to the serial order yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Obstacle {
+pub(crate) enum Blocker {
     /// A predecessor in the dependency graph is not yet in the serial order.
     Predecessor,
     /// Another reader or writer (as given by the role) of this key must be ordered first.
-    Key(usize, Role),
+    Key(usize, AccessRole),
 }
 
-pub(crate) struct Schedule<'a> {
+pub(crate) struct SerialOrder<'a> {
     pub(crate) accesses: &'a Accesses<'a>,
     pub(crate) graph: &'a Graph,
     /// The graph nodes that are in the order so far, including auxiliary junctions.
@@ -43,7 +43,7 @@ pub(crate) struct Schedule<'a> {
     unplaced_lists: Vec<[u32; 2]>,
 }
 
-impl<'a> Schedule<'a> {
+impl<'a> SerialOrder<'a> {
     /// Creates a partial serial order with all graph nodes that can be ordered without searching.
     pub(crate) fn new(accesses: &'a Accesses<'a>, graph: &'a Graph) -> Self {
         let keys = &accesses.history.keys;
@@ -68,7 +68,7 @@ impl<'a> Schedule<'a> {
             unplaced_lists: (0..members).map(|member| [to_u32(member); 2]).collect(),
         };
         for &transaction in
-            accesses.txns_by_start.iter().filter(|&&it| order_may_need(accesses, it))
+            accesses.txns_by_start.iter().filter(|&&it| may_explain_read(accesses, it))
         {
             for index in accesses.index_range(transaction) {
                 for role in access_roles(&accesses.all[index]) {
@@ -76,7 +76,7 @@ impl<'a> Schedule<'a> {
                     schedule.unplaced_lists[list_entry_index(index, role)] =
                         [schedule.unplaced_lists[head][0], to_u32(head)];
                 }
-                schedule.relink_access(index);
+                schedule.mark_unplaced(index);
             }
         }
         let ready =
@@ -85,55 +85,59 @@ impl<'a> Schedule<'a> {
         schedule
     }
 
-    pub(crate) fn obstacle(&self, transaction: usize) -> Option<Obstacle> {
+    pub(crate) fn find_blocker(&self, transaction: usize) -> Option<Blocker> {
         if self.unplaced_in_edges[transaction] > 0 {
-            return Some(Obstacle::Predecessor);
+            return Some(Blocker::Predecessor);
         }
         self.accesses.of_transaction(transaction).iter().find_map(|access| {
             let (key, state) = (access.key, self.key_states[access.key]);
             if access.observed.is_some_and(|found| found != state) {
-                return Some(Obstacle::Key(key, Role::Writer));
+                return Some(Blocker::Key(key, AccessRole::Writer));
             }
             let spoils_a_read = match access.effect? {
-                Effect::Write { .. } => {
-                    let own = u32::from(access.observed.is_some());
+                KeyEffect::Write { .. } => {
+                    let own_reads = u32::from(access.observed.is_some());
                     self.accesses.is_unique_state(key, state)
-                        && self.pending_readers[to_index(state)] > own
+                        && self.pending_readers[to_index(state)] > own_reads
                 }
                 // The append is not known to have committed, so no read contains it, and all readers of the list must
                 // precede it.
-                Effect::Append { .. } if !self.accesses.is_committed[transaction] => {
+                KeyEffect::Append { .. } if !self.accesses.is_committed[transaction] => {
                     self.pending_readers[self.accesses.history.keys[key].nil_id] > 0
                 }
                 _ => false,
             };
-            spoils_a_read.then_some(Obstacle::Key(key, Role::Reader))
+            spoils_a_read.then_some(Blocker::Key(key, AccessRole::Reader))
         })
     }
 
     /// Returns which other accesses of the key (readers, writers) may conflict with ordering `access` before them.
-    pub(crate) fn conflicting_roles(&self, access: &Access) -> &'static [Role] {
+    pub(crate) fn conflicting_roles(&self, access: &Access) -> &'static [AccessRole] {
         // No conflict is possible for a state that never repeats: the graph puts its other readers first, and no writer
         // can precede.
         if access.observed.is_some_and(|found| self.accesses.is_unique_state(access.key, found)) {
             return &[];
         }
         match access.effect {
-            None | Some(Effect::Append { .. }) => &[],
-            Some(Effect::Add { .. }) => &[Role::Reader],
-            Some(Effect::Write { .. }) => &[Role::Reader, Role::Writer],
+            None | Some(KeyEffect::Append { .. }) => &[],
+            Some(KeyEffect::Add { .. }) => &[AccessRole::Reader],
+            Some(KeyEffect::Write { .. }) => &[AccessRole::Reader, AccessRole::Writer],
         }
     }
 
     /// Whether this unblocked transaction can be appended to the order without ruling out any solution.
     pub(crate) fn is_safe_to_place(&self, transaction: usize) -> bool {
-        let mut own = self.accesses.of_transaction(transaction).iter();
+        let mut txn_accesses = self.accesses.of_transaction(transaction).iter();
         self.accesses.is_committed[transaction]
-            && own.all(|access| self.conflicting_roles(access).is_empty())
+            && txn_accesses.all(|access| self.conflicting_roles(access).is_empty())
     }
 
     /// Returns the readers or writers of `key` that are not yet in the serial order, by start time.
-    pub(crate) fn unordered(&self, key: usize, role: Role) -> impl Iterator<Item = &Access> {
+    pub(crate) fn unplaced_accesses(
+        &self,
+        key: usize,
+        role: AccessRole,
+    ) -> impl Iterator<Item = &Access> {
         let head = self.list_head_index(key, role);
         let next =
             move |&at: &usize| Some(self.unplaced_lists[at][1] as usize).filter(|&it| it != head);
@@ -157,7 +161,7 @@ impl<'a> Schedule<'a> {
                 self.unplaced_in_edges[edge.to()] += 1;
             }
             for index in self.access_range(node).rev() {
-                self.relink_access(index);
+                self.mark_unplaced(index);
                 if self.accesses.all[index].effect.is_some() {
                     let state = self.undo_log.pop().expect("one for each effect");
                     self.set_state(&self.accesses.all[index], state);
@@ -169,7 +173,7 @@ impl<'a> Schedule<'a> {
     fn place_safe_nodes(&mut self, mut ready: Vec<usize>) {
         while let Some(node) = ready.pop() {
             if self.graph.is_junction(node)
-                || self.is_safe_to_place(node) && self.obstacle(node).is_none()
+                || self.is_safe_to_place(node) && self.find_blocker(node).is_none()
             {
                 self.push_node(node, &mut ready);
             }
@@ -189,7 +193,7 @@ impl<'a> Schedule<'a> {
         }
         for index in self.access_range(node) {
             self.work_steps += 1;
-            self.unlink_access(index);
+            self.mark_placed(index);
             let access = &self.accesses.all[index];
             if let Some(state) = self.state_after(access) {
                 self.undo_log.push(self.key_states[access.key]);
@@ -201,20 +205,20 @@ impl<'a> Schedule<'a> {
     /// Returns the key's state if `access` were executed next, or `None` if `access` only reads.
     pub(crate) fn state_after(&self, access: &Access) -> Option<i64> {
         Some(match access.effect? {
-            Effect::Append { count } => self.key_states[access.key] + to_state(count),
-            Effect::Write { item } => to_state(item),
-            Effect::Add { by } => self.key_states[access.key] + by,
+            KeyEffect::Append { count } => self.key_states[access.key] + to_state(count),
+            KeyEffect::Write { value_id } => to_state(value_id),
+            KeyEffect::Add { delta } => self.key_states[access.key] + delta,
         })
     }
 
     fn set_state(&mut self, access: &Access, state: i64) {
         let old = std::mem::replace(&mut self.key_states[access.key], state);
-        if matches!(access.effect, Some(Effect::Write { .. })) {
+        if matches!(access.effect, Some(KeyEffect::Write { .. })) {
             self.fingerprint ^= hash128(2 * to_index(old) + 1) ^ hash128(2 * to_index(state) + 1);
         }
     }
 
-    fn relink_access(&mut self, index: usize) {
+    fn mark_unplaced(&mut self, index: usize) {
         for role in access_roles(&self.accesses.all[index]) {
             let [previous, next] = self.unplaced_lists[list_entry_index(index, role)];
             self.unplaced_lists[previous as usize][1] = to_u32(list_entry_index(index, role));
@@ -225,7 +229,7 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    fn unlink_access(&mut self, index: usize) {
+    fn mark_placed(&mut self, index: usize) {
         for role in access_roles(&self.accesses.all[index]) {
             let [previous, next] = self.unplaced_lists[list_entry_index(index, role)];
             self.unplaced_lists[previous as usize][1] = next;
@@ -249,28 +253,34 @@ impl<'a> Schedule<'a> {
         if self.graph.is_junction(node) { 0..0 } else { self.accesses.index_range(node) }
     }
 
-    fn list_head_index(&self, key: usize, role: Role) -> usize {
+    fn list_head_index(&self, key: usize, role: AccessRole) -> usize {
         list_entry_index(self.accesses.all.len() + key, role)
     }
 }
 
 /// Whether a valid order may have to include `transaction`. With an unknown outcome it is needed only to explain a read
 /// of a non-unique value, because a read of a unique value would have marked it as committed.
-fn order_may_need(accesses: &Accesses<'_>, transaction: usize) -> bool {
+fn may_explain_read(accesses: &Accesses<'_>, transaction: usize) -> bool {
     let is_anonymous = |access: &Access| match access.effect {
-        Some(Effect::Add { .. }) => true,
-        Some(Effect::Write { item }) => !accesses.is_unique_state(access.key, to_state(item)),
+        Some(KeyEffect::Add { .. }) => true,
+        Some(KeyEffect::Write { value_id }) => {
+            !accesses.is_unique_state(access.key, to_state(value_id))
+        }
         _ => false,
     };
     accesses.is_committed[transaction]
         || accesses.of_transaction(transaction).iter().any(is_anonymous)
 }
 
-fn access_roles(access: &Access) -> impl Iterator<Item = Role> + use<> {
-    access.observed.map(|_| Role::Reader).into_iter().chain(access.effect.map(|_| Role::Writer))
+fn access_roles(access: &Access) -> impl Iterator<Item = AccessRole> + use<> {
+    access
+        .observed
+        .map(|_| AccessRole::Reader)
+        .into_iter()
+        .chain(access.effect.map(|_| AccessRole::Writer))
 }
 
-const fn list_entry_index(index: usize, role: Role) -> usize {
+const fn list_entry_index(index: usize, role: AccessRole) -> usize {
     2 * index + role as usize
 }
 

@@ -8,9 +8,9 @@
 use sunstar_base::collections::Set;
 
 use crate::accesses::Accesses;
-use crate::choices::CandidateFinder;
+use crate::candidates::CandidateFinder;
 use crate::graph::Graph;
-use crate::schedule::Schedule;
+use crate::schedule::SerialOrder;
 
 pub(crate) enum SearchResult {
     /// A valid order of all successful transactions, and of those with unknown outcome that it needs.
@@ -31,11 +31,11 @@ pub(crate) fn search(accesses: &Accesses<'_>, graph: &Graph, effort: u32) -> Sea
         |second| std::cmp::max_by_key(first, second, |&it| accesses.history.records[it].end);
     match SearchPass::new(accesses, graph, Backtracking::Chronological).run(effort) {
         SearchResult::Stopped(second) => SearchResult::Stopped(later(second)),
-        ending => ending,
+        result => result,
     }
 }
 
-/// Which choice is changed after a dead end.
+/// The strategy for selecting which earlier decision the search changes after a dead end.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Backtracking {
     Backjump,
@@ -44,7 +44,7 @@ enum Backtracking {
 
 struct SearchPass<'a> {
     backtracking: Backtracking,
-    schedule: Schedule<'a>,
+    schedule: SerialOrder<'a>,
     candidate_finder: CandidateFinder,
     /// The choices that led to `schedule`.
     decisions: Vec<Decision>,
@@ -52,7 +52,8 @@ struct SearchPass<'a> {
     dead_ends: Set<u128>,
     /// The search's best progress: the longest prefix of `txns_by_end` that it has managed to order.
     best_progress: usize,
-    /// For each key, `best_progress` when the key last blocked the search. Backjumps target keys with the current value.
+    /// For each key, the value of `best_progress` when the key last blocked the search. Backjumping targets the keys
+    /// whose entry equals the current `best_progress`.
     stuck_at: Vec<Option<usize>>,
 }
 
@@ -67,7 +68,7 @@ struct Decision {
 
 impl<'a> SearchPass<'a> {
     fn new(accesses: &'a Accesses<'a>, graph: &'a Graph, backtracking: Backtracking) -> Self {
-        let schedule = Schedule::new(accesses, graph);
+        let schedule = SerialOrder::new(accesses, graph);
         Self {
             backtracking,
             candidate_finder: CandidateFinder::new(&schedule),
@@ -82,8 +83,9 @@ impl<'a> SearchPass<'a> {
     fn run(mut self, effort: u32) -> SearchResult {
         let (accesses, graph) = (self.schedule.accesses, self.schedule.graph);
         let stalled_max = STALLED_STEPS_MAX.saturating_mul(effort.into());
-        let earned = (STEPS_PER_ACCESS * accesses.all.len() as u64).saturating_mul(effort.into());
-        let steps_max = stalled_max.saturating_add(earned);
+        let access_budget =
+            (STEPS_PER_ACCESS * accesses.all.len() as u64).saturating_mul(effort.into());
+        let steps_max = stalled_max.saturating_add(access_budget);
         let (mut due, mut choice, mut steps_to_furthest) = (0, 0, 0);
         loop {
             let is_placed = &self.schedule.is_placed;

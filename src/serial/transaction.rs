@@ -148,7 +148,7 @@ impl fmt::Display for Value {
             Self::Integer(number) => write!(f, "{number}"),
             Self::Text(text) => match text.char_indices().nth(CHARACTERS_SHOWN_MAX) {
                 None => write!(f, "{text:?}"),
-                Some((cut, _)) => write!(f, "{:?}…", &text[..cut]),
+                Some((end, _)) => write!(f, "{:?}…", &text[..end]),
             },
         }
     }

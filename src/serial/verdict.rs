@@ -1,12 +1,12 @@
-//! The stages of the check, and its result.
+//! Runs the stages of the serializability check, and defines its result.
 
 use crate::accesses::Accesses;
-use crate::anomaly::{Anomaly, Findings, Kind, Labels, TxnRef};
-use crate::graph::{Builder, Graph};
+use crate::anomaly::{Anomaly, Findings, Kind, Labeler, TxnRef};
+use crate::graph::{Graph, GraphBuilder};
 use crate::history::{History, KeyType};
-use crate::lists::Lists;
+use crate::lists::ListChecker;
 use crate::search::{SearchResult, search};
-use crate::{chain, counters, cycles, explanation, registers, replay};
+use crate::{counters, cycles, explanation, registers, replay, writer_chain};
 
 /// Whether a history is strictly serializable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum Verdict {
     /// The history is not strictly serializable.
     #[non_exhaustive]
     Violated {
-        /// A few examples of each kind that was found, and at least one.
+        /// A few examples of each kind of anomaly that was found; never empty.
         anomalies: Vec<Anomaly>,
         /// The number of anomalies found. There may be more, because the check ends with the first stage that finds any.
         count: usize,
@@ -43,7 +43,7 @@ pub fn check(history: &History) -> Verdict {
 pub fn check_with_effort(history: &History, effort: u32) -> Verdict {
     let mut findings = Findings::new(history);
     let mut accesses = Accesses::new(history, &mut findings);
-    let lists = Lists::check(&mut accesses, &mut findings);
+    let lists = ListChecker::check(&mut accesses, &mut findings);
     check_values(&mut accesses, &mut findings);
     // Stop here, because the dependency graph is valid only if every value read can be traced to a writer.
     if findings.count > 0 {
@@ -69,33 +69,33 @@ pub fn check_with_effort(history: &History, effort: u32) -> Verdict {
             violation_verdict(findings)
         }
         SearchResult::Stopped(furthest) => {
-            Verdict::Undecided { stuck_at: Labels::new(history).txn_ref(furthest) }
+            Verdict::Undecided { stuck_at: Labeler::new(history).txn_ref(furthest) }
         }
     }
 }
 
 fn check_values(accesses: &mut Accesses<'_>, findings: &mut Findings<'_>) {
-    counters::check_totals(accesses, findings);
+    counters::check_transfer_totals(accesses, findings);
     for (number, key) in accesses.history.keys.iter().enumerate() {
         match key.kind {
             KeyType::List => {}
             KeyType::Counter => counters::check_bounds(accesses, number, findings),
             _ => registers::check_reads(accesses, number, findings),
         }
-        chain::check_lost_updates(accesses, number, findings);
+        writer_chain::check_lost_updates(accesses, number, findings);
     }
 }
 
-fn dependency_graph(accesses: &Accesses<'_>, lists: &Lists<'_>) -> Graph {
-    let mut graph = Builder::new(accesses.history.records.len());
+fn dependency_graph(accesses: &Accesses<'_>, lists: &ListChecker<'_>) -> Graph {
+    let mut graph = GraphBuilder::new(accesses.history.records.len());
     for (number, key) in accesses.history.keys.iter().enumerate() {
         if key.kind == KeyType::List {
             lists.add_edges(accesses, number, &mut graph);
         } else if key.kind == KeyType::Counter {
-            chain::add_edges(
+            writer_chain::add_edges(
                 accesses,
                 number,
-                &chain::infer_order(accesses, number),
+                &writer_chain::infer_order(accesses, number),
                 None,
                 &mut graph,
             );

@@ -45,14 +45,17 @@ fn with_flag_suggestion(
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg) else {
         return error;
     };
-    let meant = unknown.strip_prefix("--").and_then(synonyms::find_setting);
+    let suggestion = unknown.strip_prefix("--").and_then(synonyms::find_setting);
     let all = command();
     let subcommand = words.find_map(|word| all.find_subcommand(word));
-    if let Some((meant, subcommand)) = meant.zip(subcommand)
+    if let Some((suggestion, subcommand)) = suggestion.zip(subcommand)
         && error.kind() == ErrorKind::UnknownArgument
-        && subcommand.get_arguments().any(|it| it.get_long() == Some(meant.flag))
+        && subcommand.get_arguments().any(|it| it.get_long() == Some(suggestion.flag))
     {
-        error.insert(ContextKind::SuggestedArg, ContextValue::String(format!("--{}", meant.flag)));
+        error.insert(
+            ContextKind::SuggestedArg,
+            ContextValue::String(format!("--{}", suggestion.flag)),
+        );
         // Drop the usage line, because it shows clap's own guess, the flag with the closest spelling.
         error.remove(ContextKind::Usage);
     }
@@ -138,11 +141,13 @@ mod tests {
         let max = u64::MAX;
         let units = ["", "s", "s1000ms", "s 0.5s 500ms", "years", ".9h", "TiB", "9"];
         for flag in command.get_arguments().filter(|it| it.get_action().takes_values()) {
-            let alone = Arg::new("flag").value_parser(flag.get_value_parser().clone());
-            let mut alone = Command::new("sunstar").arg(alone);
+            let single_arg = Arg::new("flag").value_parser(flag.get_value_parser().clone());
+            let mut single_arg = Command::new("sunstar").arg(single_arg);
             for unit in units {
                 let text = format!("{max}{unit}");
-                let Ok(read) = alone.try_get_matches_from_mut(["sunstar", &text]) else { continue };
+                let Ok(read) = single_arg.try_get_matches_from_mut(["sunstar", &text]) else {
+                    continue;
+                };
                 let is_span = flag.get_value_names().is_some_and(|names| names[0] == "SECONDS");
                 if let Some(seconds) =
                     read.try_get_one::<u64>("flag").ok().flatten().filter(|_| is_span)
@@ -163,14 +168,14 @@ mod tests {
 
     #[test]
     fn a_misnamed_flag_points_to_the_one_that_was_meant() {
-        for (line, is_meant) in [
+        for (line, is_suggested) in [
             ("sunstar start --cores 2", true),
             ("sunstar dev --threads=2", true),
             ("sunstar get --cores 2", false),
         ] {
             let error = command().try_get_matches_from(line.split(' ')).expect_err(line);
             let text = with_flag_suggestion(error, line.split(' ').map(OsString::from)).to_string();
-            assert_eq!(text.contains("--smp"), is_meant, "{text}");
+            assert_eq!(text.contains("--smp"), is_suggested, "{text}");
         }
     }
 

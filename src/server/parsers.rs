@@ -10,7 +10,7 @@ pub use sunstar_migration::{
 };
 pub use sunstar_remote::http::parse_response as http_response;
 
-use super::config::control_group::CgroupLimits;
+use super::config::cgroup::CgroupLimits;
 use super::config::layers::Layers;
 use super::config::machine::Machine;
 use super::config::{Config, cluster, cpu_list};

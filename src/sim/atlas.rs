@@ -54,9 +54,9 @@ impl DamageTracker {
         node: NodeId,
         voters: impl IntoIterator<Item = &'a [NodeId]>,
     ) -> bool {
-        let ill = |voter: &&NodeId| **voter == node || self.damaged.contains_key(voter);
+        let is_damaged = |voter: &&NodeId| **voter == node || self.damaged.contains_key(voter);
         voters.into_iter().all(|voters| {
-            !voters.contains(&node) || 2 * voters.iter().filter(ill).count() < voters.len()
+            !voters.contains(&node) || 2 * voters.iter().filter(is_damaged).count() < voters.len()
         })
     }
 
@@ -77,21 +77,21 @@ impl DamageTracker {
 
     /// Iterates over the nodes with unrepaired disk damage, ascending.
     pub fn damaged_nodes(&self) -> impl Iterator<Item = (NodeId, DiskDamage)> {
-        self.damaged.iter().map(|(&node, &illness)| (node, illness))
+        self.damaged.iter().map(|(&node, &damage)| (node, damage))
     }
 
     /// Clears a node's damage if `condition` shows that it is repaired, and returns whether it did.
     pub fn recheck(&mut self, node: NodeId, condition: RepairProgress) -> bool {
         let RepairProgress { is_intact, would_restart_intact, is_voter } = condition;
-        let sound = match self.damage_of(node) {
+        let is_repaired = match self.damage_of(node) {
             None => false,
             Some(DiskDamage::Corrupted) => is_intact && would_restart_intact,
             Some(DiskDamage::Lost) => is_intact && would_restart_intact && is_voter,
         };
-        if sound {
+        if is_repaired {
             self.damaged.remove(&node);
         }
-        sound
+        is_repaired
     }
 }
 
@@ -109,35 +109,36 @@ mod tests {
     #[test]
     fn at_most_a_minority_of_each_configuration_is_damaged() {
         let three = [node_ids(&[1, 2, 3]), node_ids(&[3, 4, 5])];
-        let may = |atlas: &DamageTracker, id, sets: &[Vec<NodeId>]| {
-            atlas.may_damage(NodeId(id), sets.iter().map(Vec::as_slice))
+        let may_damage = |tracker: &DamageTracker, id, sets: &[Vec<NodeId>]| {
+            tracker.may_damage(NodeId(id), sets.iter().map(Vec::as_slice))
         };
-        let mut atlas = DamageTracker::default();
-        assert!((1..=6).all(|id| may(&atlas, id, &three)));
-        atlas.mark_damaged(NodeId(1));
-        let allowed: Vec<u64> = (1..=6).filter(|&id| may(&atlas, id, &three)).collect();
+        let mut tracker = DamageTracker::default();
+        assert!((1..=6).all(|id| may_damage(&tracker, id, &three)));
+        tracker.mark_damaged(NodeId(1));
+        let allowed: Vec<u64> = (1..=6).filter(|&id| may_damage(&tracker, id, &three)).collect();
         assert_eq!(allowed, [1, 4, 5, 6], "two and three vote with one; six votes nowhere");
         let five = [node_ids(&[1, 2, 3, 4, 5])];
-        assert!(may(&atlas, 2, &five));
-        atlas.mark_lost(NodeId(2));
-        assert!(!may(&atlas, 3, &five) && may(&atlas, 2, &five));
+        assert!(may_damage(&tracker, 2, &five));
+        tracker.mark_lost(NodeId(2));
+        assert!(!may_damage(&tracker, 3, &five) && may_damage(&tracker, 2, &five));
         let alone = [node_ids(&[7]), node_ids(&[8, 9])];
-        assert!(!may(&atlas, 7, &alone) && !may(&atlas, 8, &alone));
+        assert!(!may_damage(&tracker, 7, &alone) && !may_damage(&tracker, 8, &alone));
     }
 
     #[test]
     fn damage_is_cleared_only_after_a_full_repair() {
-        let (mut atlas, node) = (DamageTracker::default(), NodeId(1));
-        atlas.mark_damaged(node);
+        let (mut tracker, node) = (DamageTracker::default(), NodeId(1));
+        tracker.mark_damaged(node);
         assert!(
-            !atlas.recheck(node, RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED })
+            !tracker
+                .recheck(node, RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED })
         );
-        assert!(!atlas.recheck(node, RepairProgress { is_intact: false, ..FULLY_REPAIRED }));
-        atlas.mark_lost(node);
-        atlas.mark_damaged(node);
-        assert_eq!(atlas.damaged_nodes().collect::<Vec<_>>(), [(node, DiskDamage::Lost)]);
-        assert!(!atlas.recheck(node, RepairProgress { is_voter: false, ..FULLY_REPAIRED }));
-        assert!(atlas.recheck(node, FULLY_REPAIRED));
-        assert_eq!(atlas.damage_of(node), None);
+        assert!(!tracker.recheck(node, RepairProgress { is_intact: false, ..FULLY_REPAIRED }));
+        tracker.mark_lost(node);
+        tracker.mark_damaged(node);
+        assert_eq!(tracker.damaged_nodes().collect::<Vec<_>>(), [(node, DiskDamage::Lost)]);
+        assert!(!tracker.recheck(node, RepairProgress { is_voter: false, ..FULLY_REPAIRED }));
+        assert!(tracker.recheck(node, FULLY_REPAIRED));
+        assert_eq!(tracker.damage_of(node), None);
     }
 }

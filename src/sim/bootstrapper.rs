@@ -3,9 +3,9 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{AlignedBuf, Micros, NodeId, Time};
-use sunstar_peering::{Bootstrap, Cluster, NewCluster};
+use sunstar_peering::{Bootstrap, NewCluster, StartingCluster};
 use sunstar_reactor::map_bytes::decode_map;
-use sunstar_wire::frame::{Scanned, scan_frame};
+use sunstar_wire::frame::{FrameScan, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 use super::environment::Environment;
@@ -38,17 +38,17 @@ impl Bootstrapper {
     }
 
     /// Sends the due discovery requests from `host`. Returns the node's cluster once it is known.
-    pub(super) fn tick(&mut self, out: &mut Environment, host: NodeId) -> Option<Cluster> {
+    pub(super) fn tick(&mut self, env: &mut Environment, host: NodeId) -> Option<StartingCluster> {
         let silent =
-            self.sockets.iter().filter(|(_, it)| out.now.since(it.opened_at) > RESPONSE_TIMEOUT);
+            self.sockets.iter().filter(|(_, it)| env.now.since(it.opened_at) > RESPONSE_TIMEOUT);
         for wire in silent.map(|(&wire, _)| wire).collect::<Vec<_>>() {
-            self.close(out, wire, None);
+            self.close(env, wire, None);
         }
-        for (address, hello) in self.bootstrap.tick(out.now) {
-            let (wire, mut bytes) = (out.open(host, &address), Vec::new());
+        for (address, hello) in self.bootstrap.tick(env.now) {
+            let (wire, mut bytes) = (env.open(host, &address), Vec::new());
             hello.encode(&mut bytes);
-            out.send_bytes(wire, Side::Caller, &bytes);
-            self.open(out.now, wire, Some((hello.wanted_node, address)));
+            env.send_bytes(wire, Side::Caller, &bytes);
+            self.open(env.now, wire, Some((hello.wanted_node, address)));
         }
         let origin =
             self.bootstrap.decision().expect("all nodes have the same groups and lanes")?;
@@ -58,31 +58,31 @@ impl Bootstrapper {
 
     pub(super) fn receive(
         &mut self,
-        out: &mut Environment,
+        env: &mut Environment,
         wire: WireId,
         side: Side,
         packet: &Packet,
     ) {
         if matches!(packet, Packet::Connect(Port::Peer)) {
-            return self.open(out.now, wire, None);
+            return self.open(env.now, wire, None);
         }
-        let Some(socket) = self.sockets.get_mut(&wire) else { return out.close(wire, side) };
+        let Some(socket) = self.sockets.get_mut(&wire) else { return env.close(wire, side) };
         socket.input.extend_from_slice(packet.bytes());
         let reply = match scan_frame(&socket.input, PEER_FRAME_BODY_MAX) {
-            Ok(Scanned::Frame(frame)) if side == Side::Callee => {
-                self.bootstrap.handle_hello(out.now, PeerHello::parse(&frame).expect("a greeting"));
+            Ok(FrameScan::Frame(frame)) if side == Side::Callee => {
+                self.bootstrap.handle_hello(env.now, PeerHello::parse(&frame).expect("a greeting"));
                 None
             }
-            Ok(Scanned::Frame(frame)) => Some(PeerHelloReply::parse(&frame).expect("an answer")),
+            Ok(FrameScan::Frame(frame)) => Some(PeerHelloReply::parse(&frame).expect("an answer")),
             _ if matches!(packet, Packet::Closed) => None,
             _ => return,
         };
-        self.close(out, wire, reply);
+        self.close(env, wire, reply);
     }
 
-    pub(super) fn close_all(mut self, out: &mut Environment) {
+    pub(super) fn close_all(mut self, env: &mut Environment) {
         for wire in self.sockets.keys().copied().collect::<Vec<_>>() {
-            self.close(out, wire, None);
+            self.close(env, wire, None);
         }
     }
 
@@ -90,12 +90,12 @@ impl Bootstrapper {
         self.sockets.insert(wire, Socket { queried_node, input: AlignedBuf::new(), opened_at });
     }
 
-    fn close(&mut self, out: &mut Environment, wire: WireId, reply: Option<PeerHelloReply>) {
-        let inquiry = self.sockets.remove(&wire).expect("it is open").queried_node;
-        out.close(wire, if inquiry.is_some() { Side::Caller } else { Side::Callee });
-        if let Some((node, address)) = inquiry {
+    fn close(&mut self, env: &mut Environment, wire: WireId, reply: Option<PeerHelloReply>) {
+        let queried = self.sockets.remove(&wire).expect("it is open").queried_node;
+        env.close(wire, if queried.is_some() { Side::Caller } else { Side::Callee });
+        if let Some((node, address)) = queried {
             let reply = reply.ok_or_else(|| "no answer".to_owned());
-            self.bootstrap.handle_reply(out.now, node, &address, reply);
+            self.bootstrap.handle_reply(env.now, node, &address, reply);
         }
     }
 }

@@ -19,10 +19,10 @@ use sunstar_client::core::{Action, Core};
 use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
-use super::calls::{self, OnceRetry, RedisCall, RequestPurpose, WatchTransaction};
+use super::limit_trials::TrialOutcome;
 use super::probes::Probe;
-use super::trials::Status;
-use super::verdict::Failure;
+use super::redis_calls::{self, OnceRetry, RedisCall, RequestPurpose, WatchTransaction};
+use super::run_report::Failure;
 use super::workload::{CommandGenerator, Workload};
 use super::world::{ClientEvent, World};
 
@@ -46,7 +46,7 @@ pub(super) struct Client {
     /// The probe that generates this client's requests, if any.
     pub(super) probe: Option<Probe>,
     /// The outcomes of limit tests, until the run collects them.
-    trial_outcomes: Vec<(usize, Status)>,
+    trial_outcomes: Vec<(usize, TrialOutcome)>,
     /// The client's session token for exactly-once (`ONCE`) commands.
     session_token: Option<Vec<u8>>,
     /// The sequence number of the next exactly-once (`ONCE`) command.
@@ -134,8 +134,8 @@ impl Client {
         self.core.shut_down(now);
     }
 
-    pub(super) fn handle(&mut self, happened: &ClientEvent, now: Time) {
-        match *happened {
+    pub(super) fn handle(&mut self, event: &ClientEvent, now: Time) {
+        match *event {
             ClientEvent::Timer { .. } => self.core.handle_timeout(now),
             ClientEvent::Connected { connection } => {
                 self.core.handle_connected(local_id(connection), now);
@@ -200,7 +200,7 @@ impl Client {
             .any(|purpose| matches!(purpose, RequestPurpose::LimitTest(_)))
     }
 
-    pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, Status)> {
+    pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, TrialOutcome)> {
         std::mem::take(&mut self.trial_outcomes)
     }
 
@@ -337,7 +337,7 @@ impl Client {
                 let open = call_of(["SESSION", "OPEN"]);
                 self.submit_unrecorded(&key, &open, RequestPurpose::OpenSession, now);
             }
-            let call = calls::random_write(&key, &mut self.random);
+            let call = redis_calls::random_write(&key, &mut self.random);
             self.submit_unrecorded(&key, &call, RequestPurpose::RandomCommand, now);
         }
         if is_call {
@@ -361,8 +361,8 @@ impl Client {
 
     /// Returns when the client must next be polled.
     fn deadline(&self, workload: Option<&Workload>) -> Option<Time> {
-        let room = |workload: &Workload| self.pending.len() < workload.outstanding_max;
-        let may_begin = !self.is_shutting_down && workload.is_some_and(room);
+        let has_capacity = |workload: &Workload| self.pending.len() < workload.outstanding_max;
+        let may_begin = !self.is_shutting_down && workload.is_some_and(has_capacity);
         let begins = may_begin.then_some(self.next_command_at);
         let calls = self.probe.as_ref().and_then(Probe::deadline);
         [self.core.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()

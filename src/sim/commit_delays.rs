@@ -1,8 +1,8 @@
 //! Network delays aimed at the commit of a cross-group transaction, or at the `RUN` that follows it.
 //!
 //! These steps are in flight for milliseconds, while leases and deadlines take seconds. Random faults would hardly ever
-//! make a commit miss its fence, or leave a gateway unsure of the outcome. So such a step occasionally *jams* (stalls)
-//! one direction of the connections from its node's gateways to its destination. No data is lost, and peer links are
+//! make a commit miss its fence, or leave a gateway unsure of the outcome. So such a step occasionally stalls one
+//! direction of the connections from its node's gateways to its destination. No data is lost, and peer links are
 //! unaffected.
 
 use std::ops::Range;
@@ -49,7 +49,7 @@ impl CommitDelays {
         random: &mut Rng,
     ) -> Option<RouteDelay> {
         let route = network.route_of(wire).filter(|_| now < self.ends_at)?;
-        let is_due = self.last_delay.is_none_or(|jam| jam.until + DELAY_COOLDOWN <= now);
+        let is_due = self.last_delay.is_none_or(|delay| delay.until + DELAY_COOLDOWN <= now);
         let is_hit = |(step, one_in)| contains_txn_step(bytes, step) && random.u32(..one_in) == 0;
         let begins = is_due && DELAY_ONE_IN.into_iter().any(is_hit);
         if begins {
@@ -59,9 +59,9 @@ impl CommitDelays {
             let until = self.ends_at.min(now + Micros(random.u64(DELAY_MICROS)));
             self.last_delay = Some(RouteDelay { route, delayed_side, until });
         }
-        let jam = self.last_delay.filter(|jam| jam.route == route && now < jam.until)?;
-        network.delay_until(wire, jam.delayed_side, jam.until);
-        begins.then_some(jam)
+        let delay = self.last_delay.filter(|delay| delay.route == route && now < delay.until)?;
+        network.delay_until(wire, delay.delayed_side, delay.until);
+        begins.then_some(delay)
     }
 }
 

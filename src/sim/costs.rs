@@ -5,9 +5,9 @@ use sunstar_base::{CoreId, GroupId, Micros, NodeId, Slot};
 use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
 
+use super::cluster_spec::Spec;
 use super::inbox::InboxItem;
 use super::process::Core;
-use super::shape::Spec;
 use super::world::World;
 
 /// Long enough for a cluster to become idle, and for nodes that share no group to disconnect.
@@ -48,11 +48,11 @@ pub struct NodeCosts {
 /// The costs of an ordinary node, and of the shard master's leader. `heap` returns the bytes allocated now.
 ///
 /// # Panics
-/// If the slot does not move, or a node does not learn every group's leader. The shape needs at least eight nodes,
+/// If the slot does not move, or a node does not learn every group's leader. The cluster needs at least eight nodes,
 /// and a group for each.
-pub fn measure_costs(seed: u64, shape: Spec, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
-    let (count, last) = (shape.cores.len() as u64, GroupId(shape.groups));
-    let mut world = World::new(seed, shape);
+pub fn measure_costs(seed: u64, spec: Spec, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
+    let (count, last) = (spec.cores.len() as u64, GroupId(spec.groups));
+    let mut world = World::new(seed, spec);
     world.run_for(SETTLE_TIME);
     let master = world.invariants.leader_of(META).expect("the cluster has started");
     let nodes = [NodeId(count / 2), master];
@@ -125,9 +125,9 @@ impl World {
     fn request_move(&mut self, at: NodeId, slot: Slot, to: GroupId) {
         let slot = u16::try_from(slot.position()).expect("slots are numbered by u16");
         let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
-        let letter = InboxItem::Input(Input::Placement { ticket: 0, operation });
+        let item = InboxItem::Input(Input::Placement { ticket: 0, operation });
         let process = self.nodes.get_mut(&at).and_then(|node| node.process.as_mut());
-        process.expect("it runs").push_input(&mut self.env, CoreId(0), letter);
+        process.expect("it runs").push_input(&mut self.env, CoreId(0), item);
     }
 
     /// Asserts that every core can redirect clients: it knows each group's leader, and considers that node up.

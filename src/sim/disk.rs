@@ -14,19 +14,19 @@
 //! Deliberately absent: reads of whole snapshots in service (there are none), and the time that a start
 //! takes.
 //!
-//! *In*: `write`, `read`, `mark_end`, `create_segment`, `expedite_segment`, `write_snapshot`, `remove_snapshots`,
+//! *In*: `write`, `read`, `advance_end_mark`, `create_segment`, `expedite_segment`, `write_snapshot`, `remove_snapshots`,
 //! `write_map`, as `io::disk` takes them; `crash_process`, `lose_power`, `wipe` and the faults. *Out*: `poll`, when `deadline`
-//! says so; `start`.
+//! says so; `startup`.
 
 mod contents;
 mod damage;
 mod end_mark;
 mod map;
-mod rehome;
+mod reshard;
 mod segments;
 mod snapshots;
 mod speed;
-mod start;
+mod startup;
 mod tail;
 mod volume;
 
@@ -41,7 +41,7 @@ use map::MapWriter;
 use segments::Segments;
 use snapshots::{SnapshotStep, SnapshotTask, Snapshots};
 pub use speed::DiskSpeed;
-pub use start::{OpenError, OpenSettings, RecoveredDisk};
+pub use startup::{OpenError, OpenSettings, RecoveredDisk};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
@@ -113,7 +113,7 @@ enum Operation {
     /// Durably fills a new segment with zeros, under its temporary name.
     ZeroSegment(SegmentId),
     /// Makes a new segment's final name durable.
-    SyncName(SegmentId),
+    SyncSegmentName(SegmentId),
     NoSpace(SegmentId),
     Snapshot(SnapshotStep),
     WriteMap(MapWrite),
@@ -121,33 +121,33 @@ enum Operation {
 
 /// The result of a disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    /// See `Input::LogWritten`.
+pub enum DiskOutput {
+    /// A log write is durable; see `Input::LogWritten`.
     LogWritten(WriteId),
-    /// See `Input::LogReadDone`.
+    /// A read from the log has finished; see `Input::LogReadDone`.
     LogRead {
         /// The ID from the `LogRead` request.
         read: u64,
         /// The data, or empty if the read failed.
         bytes: Vec<u8>,
     },
-    /// See `Input::SegmentReady`.
+    /// A new log segment is ready for writes; see `Input::SegmentReady`.
     SegmentReady(SegmentId),
-    /// See `Input::SegmentFailed`.
+    /// A log segment could not be created, because the disk is full; see `Input::SegmentFailed`.
     SegmentFailed(SegmentId),
-    /// See `Input::SnapshotWritten`.
+    /// A snapshot chunk was written; see `Input::SnapshotWritten`.
     SnapshotWritten(u64),
-    /// See `Input::SnapshotFailed`.
+    /// A snapshot chunk could not be written, because the disk is full; see `Input::SnapshotFailed`.
     SnapshotFailed(u64),
-    /// See `Input::SnapshotsRemoved`.
+    /// A group's snapshot files were deleted; see `Input::SnapshotsRemoved`.
     SnapshotsRemoved(GroupId),
-    /// See `Input::MapWritten`.
+    /// The shard map of this epoch is durable; see `Input::MapWritten`.
     MapWritten(u64),
     /// A log write failed, so the process must exit at once, as it does in `io`.
     WriteFailed,
 }
 
-impl Output {
+impl DiskOutput {
     /// Converts the completion to a reactor input. Returns `None` if it is fatal to the process.
     pub fn to_input(&self) -> Option<Input<'_>> {
         let input = match self {
@@ -199,9 +199,9 @@ impl Disk {
         assert!(write.bytes.len().is_multiple_of(BLOCK), "{} bytes", write.bytes.len());
         let unwritten = self.core(core).segments.is_unzeroed(segment);
         let took = self.speed.write(write.bytes.len(), unwritten, &mut self.random);
-        let harm = self.core_mut(core).write_faults.pop_front();
+        let fault = self.core_mut(core).write_faults.pop_front();
         let due = self.bandwidth.enqueue(now, write.bytes.len()) + took;
-        self.schedule_operation(due, core, Operation::Write(write, harm));
+        self.schedule_operation(due, core, Operation::Write(write, fault));
     }
 
     /// Starts reading part of a segment; `LogRead` follows.
@@ -227,8 +227,8 @@ impl Disk {
         }
         let files = self.core_mut(core);
         files.segments.create(&mut files.volume, segment, bytes);
-        let hurried = files.segments.is_expedited(segment);
-        let zeroes = if hurried { 0 } else { usize::try_from(bytes).expect("it fits memory") };
+        let is_expedited = files.segments.is_expedited(segment);
+        let zeroes = if is_expedited { 0 } else { usize::try_from(bytes).expect("it fits memory") };
         let took = self.speed.create_time(zeroes, &mut self.random);
         self.schedule_operation(now + took, core, Operation::ZeroSegment(segment));
     }
@@ -238,7 +238,7 @@ impl Disk {
         self.core_mut(core).segments.expedite(segment);
         let zeroed = |operation: &Operation| matches!(operation, Operation::ZeroSegment(id) if *id == segment);
         let later = self.in_flight.iter().skip_while(|&(&(due, _), _)| due < now);
-        let mut found = later.filter(|(_, (of, operation))| *of == core && zeroed(operation));
+        let mut found = later.filter(|(_, (owner, operation))| *owner == core && zeroed(operation));
         if let Some((&key, _)) = found.next() {
             let took = self.speed.flush_time(&mut self.random);
             let (core, operation) = self.in_flight.remove(&key).expect("just found");
@@ -274,7 +274,7 @@ impl Disk {
     }
 
     /// Returns an operation that has completed by `now`, with its core. Call it until it returns `None`.
-    pub fn poll(&mut self, now: Time) -> Option<(CoreId, Output)> {
+    pub fn poll(&mut self, now: Time) -> Option<(CoreId, DiskOutput)> {
         while self.deadline().is_some_and(|due| due <= now) {
             let (_, (core, operation)) = self.in_flight.pop_first().expect("it has a deadline");
             if let Some(done) = self.complete(now, core, operation) {
@@ -285,13 +285,13 @@ impl Disk {
     }
 
     /// Applies an operation whose completion time has been reached.
-    fn complete(&mut self, now: Time, core: CoreId, operation: Operation) -> Option<Output> {
+    fn complete(&mut self, now: Time, core: CoreId, operation: Operation) -> Option<DiskOutput> {
         match operation {
-            Operation::Write(write, harm) => Some(self.complete_write(core, &write, harm)),
+            Operation::Write(write, fault) => Some(self.complete_write(core, &write, fault)),
             Operation::Read(LogRead { read_id: read, segment, offset, length }) => {
                 let range = offset..offset + length as u64;
                 let bytes = self.file_of(core, segment).read(range).unwrap_or_default();
-                Some(Output::LogRead { read, bytes })
+                Some(DiskOutput::LogRead { read, bytes })
             }
             Operation::WriteEndMark(write) => {
                 self.core_mut(core).write_end_mark(&write);
@@ -301,16 +301,16 @@ impl Disk {
                 let files = self.core_mut(core);
                 files.segments.rename_to_final(&mut files.volume, segment);
                 let took = self.speed.flush_time(&mut self.random);
-                self.schedule_operation(now + took, core, Operation::SyncName(segment));
+                self.schedule_operation(now + took, core, Operation::SyncSegmentName(segment));
                 None
             }
-            Operation::SyncName(segment) => {
+            Operation::SyncSegmentName(segment) => {
                 let files = self.core_mut(core);
                 files.volume.sync();
                 files.segments.open(&files.volume, segment);
-                Some(Output::SegmentReady(segment))
+                Some(DiskOutput::SegmentReady(segment))
             }
-            Operation::NoSpace(segment) => Some(Output::SegmentFailed(segment)),
+            Operation::NoSpace(segment) => Some(DiskOutput::SegmentFailed(segment)),
             Operation::Snapshot(step) => self.snapshot_step(now, core, step),
             Operation::WriteMap(write) => self.complete_map_write(now, write),
         }
@@ -377,9 +377,9 @@ impl Disk {
         let cores = self.dir_layouts.values_mut().flatten();
         let volumes = cores.map(|core| &mut core.volume).chain([&mut self.root_dir]);
         for volume in volumes {
-            let its = volume.lose_power(&mut self.random);
-            lost.directory_changes += its.directory_changes;
-            lost.sectors += its.sectors;
+            let volume_damage = volume.lose_power(&mut self.random);
+            lost.directory_changes += volume_damage.directory_changes;
+            lost.sectors += volume_damage.sectors;
         }
         self.close();
         lost

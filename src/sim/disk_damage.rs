@@ -13,8 +13,8 @@ use super::event::Event;
 use super::fault_mix::period;
 use super::faults::Fault;
 use super::node::{Membership, StartError};
-use super::replacement::Replacements;
-use super::volumes::Volumes;
+use super::replacement::ReportedMemberships;
+use super::volume_loss::VolumeLoss;
 use super::world::World;
 
 const REPAIR_CHECK_INTERVAL: Micros = Micros::from_millis(500);
@@ -27,9 +27,9 @@ const STALE_MAP_ONE_IN: u32 = 4;
 #[derive(Debug)]
 pub(super) struct DiskRepairs {
     pub(super) tracker: DamageTracker,
-    pub(super) replacements: Replacements,
+    pub(super) replacements: ReportedMemberships,
     /// The state of unmounted volumes; set only in runs where the cluster readmits nodes by itself.
-    pub(super) volumes: Option<Volumes>,
+    pub(super) volumes: Option<VolumeLoss>,
     /// Whether the next check is scheduled, as it is while any node is damaged.
     is_check_scheduled: bool,
     pub(super) random: fastrand::Rng,
@@ -43,7 +43,7 @@ impl DiskRepairs {
 
     /// Whether no node with a lost disk is waiting for readmission.
     pub(super) fn no_disk_is_lost(&self) -> bool {
-        self.tracker.damaged_nodes().all(|(_, illness)| illness != DiskDamage::Lost)
+        self.tracker.damaged_nodes().all(|(_, damage)| damage != DiskDamage::Lost)
     }
 }
 
@@ -81,8 +81,8 @@ impl World {
             }
             Fault::WriteLost | Fault::WriteMisdirected => {
                 let lost = fault == Fault::WriteLost;
-                let harm = if lost { WriteFault::Lost } else { WriteFault::Misdirected };
-                let is_to_come = node.process.is_some() && disk.fail_write(core, harm);
+                let write_fault = if lost { WriteFault::Lost } else { WriteFault::Misdirected };
+                let is_to_come = node.process.is_some() && disk.fail_write(core, write_fault);
                 is_to_come.then(|| format!(" of {core}, the next"))
             }
             Fault::DiskForgot => {
@@ -102,16 +102,16 @@ impl World {
     /// Whether the other nodes could repair damage to this node's disk. A node that may have lost data, even one at its
     /// first start, cannot help.
     fn may_damage(&self, id: NodeId) -> bool {
-        let mut atlas = self.repairs.tracker.clone();
-        if atlas.damage_of(id) == Some(DiskDamage::Lost) {
+        let mut tracker = self.repairs.tracker.clone();
+        if tracker.damage_of(id) == Some(DiskDamage::Lost) {
             return false;
         }
         for (&other, node) in self.nodes.iter().filter(|(other, _)| **other != id) {
-            if !node.would_restart_intact(&self.env, &self.shape) {
-                atlas.mark_damaged(other);
+            if !node.would_restart_intact(&self.env, &self.spec) {
+                tracker.mark_damaged(other);
             }
         }
-        atlas.may_damage(id, self.env.map.all_groups().map(|group| group.members.as_slice()))
+        tracker.may_damage(id, self.env.map.all_groups().map(|group| group.members.as_slice()))
     }
 
     /// Kills a node's process, and restarts it with a different number of cores.
@@ -152,14 +152,14 @@ impl World {
     /// If no injected disk damage explains the failure.
     pub(super) fn on_start_failure(&mut self, id: NodeId, failure: &StartError) {
         if let StartError::Disk(OpenError::Crashed | OpenError::NoSpace) = failure {
-            // These failures lose no data, so retry the start.
+            // A crash or a full disk during startup loses no data, so retry the start.
             self.env.trace.log(self.env.now, || format!("{id} does not get far: {failure}"));
             let absence =
                 period(&mut self.repairs.random, (DISK_SWAP_TIME.0, Micros::from_millis(500)));
             return self.restart_in(absence, id);
         }
-        let harmed = self.repairs.tracker.damage_of(id) == Some(DiskDamage::Corrupted);
-        assert!(harmed, "{id} does not start, and its disk was not harmed: {failure}");
+        let is_corrupted = self.repairs.tracker.damage_of(id) == Some(DiskDamage::Corrupted);
+        assert!(is_corrupted, "{id} does not start, and its disk was not harmed: {failure}");
         self.env.trace.log(self.env.now, || format!("{id} cannot start: {failure}"));
         self.fault_counts.increment(Fault::StartRefused);
         self.lose_disk(id);
@@ -170,18 +170,18 @@ impl World {
     pub(super) fn check_repairs(&mut self) {
         self.repairs.is_check_scheduled = false;
         self.collect_memberships();
-        let ill: Vec<(NodeId, DiskDamage)> = self.repairs.tracker.damaged_nodes().collect();
-        for (id, illness) in ill {
+        let damaged: Vec<(NodeId, DiskDamage)> = self.repairs.tracker.damaged_nodes().collect();
+        for (id, damage) in damaged {
             let is_unattended = self.repairs.volumes.is_some();
-            let votes = illness == DiskDamage::Lost
-                && if is_unattended { self.has_recovered(id) } else { self.replace_disk(id) };
+            let votes = damage == DiskDamage::Lost
+                && if is_unattended { self.has_node_recovered(id) } else { self.replace_disk(id) };
             let condition = self.repair_progress(id, votes);
-            let sound = self.repairs.tracker.recheck(id, condition);
-            if sound {
+            let is_repaired = self.repairs.tracker.recheck(id, condition);
+            if is_repaired {
                 self.node_mut(id).disk.repair_snapshots();
             }
-            let now = if sound { "is sound again" } else { "is still ill" };
-            self.env.trace.log(self.env.now, || format!("{id} {now}: {illness:?}, {condition:?}"));
+            let now = if is_repaired { "is sound again" } else { "is still ill" };
+            self.env.trace.log(self.env.now, || format!("{id} {now}: {damage:?}, {condition:?}"));
         }
         if self.repairs.tracker.damaged_nodes().next().is_some() {
             self.schedule_repair_check();
@@ -189,11 +189,11 @@ impl World {
     }
 
     fn repair_progress(&mut self, id: NodeId, is_voter: bool) -> RepairProgress {
-        let Self { nodes, env, shape, .. } = self;
+        let Self { nodes, env, spec, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let pending = node.disk.has_pending_damage();
         let is_intact = node.is_intact(&env.map);
-        let would_restart_intact = is_intact && !pending && node.would_restart_intact(env, shape);
+        let would_restart_intact = is_intact && !pending && node.would_restart_intact(env, spec);
         RepairProgress { is_intact, would_restart_intact, is_voter }
     }
 

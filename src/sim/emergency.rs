@@ -9,7 +9,7 @@ use sunstar_reactor::{
 };
 use sunstar_wire::client::encode_open_session;
 
-use super::disk::Output;
+use super::disk::DiskOutput;
 use super::faults::Fault;
 use super::world::World;
 
@@ -87,15 +87,15 @@ impl World {
         let home = ShardMap::home_core(group, process.core_count());
         let core = process.core(home);
         let status = core.reactor.status(false).groups.into_iter().find(|it| it.group == group);
-        let room = SESSIONS_MAX as u64 - status.map_or(0, |it| it.sessions);
-        for request in 1..=room.min(SESSIONS_PER_TURN) {
+        let free_sessions = SESSIONS_MAX as u64 - status.map_or(0, |it| it.sessions);
+        for request in 1..=free_sessions.min(SESSIONS_PER_TURN) {
             let mut frame = Vec::new();
             encode_open_session(request, group, &mut frame);
             let frame = &AlignedBuf::copy_of(&frame);
             core.step(now, Input::ClientFrame { connection: NO_SOCKET, frame });
         }
         process.wake(env, home);
-        room == 0
+        free_sessions == 0
     }
 
     /// Makes a stopped node the only voter of a group, durably.
@@ -117,8 +117,8 @@ impl World {
             }
             while let Some(due) = disk.deadline() {
                 match disk.poll(due) {
-                    Some((_, Output::SegmentReady(segment))) => offline.segment_ready(segment),
-                    Some((_, Output::LogWritten(write))) => offline.write_completed(write),
+                    Some((_, DiskOutput::SegmentReady(segment))) => offline.segment_ready(segment),
+                    Some((_, DiskOutput::LogWritten(write))) => offline.write_completed(write),
                     other => assert_eq!(other, None, "nothing else was asked"),
                 }
             }
@@ -127,6 +127,6 @@ impl World {
 
     fn open_offline(&mut self, id: NodeId) -> Vec<OfflineCore> {
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
-        node.open_offline(&self.env, &self.shape).expect("its disk was not harmed")
+        node.open_offline(&self.env, &self.spec).expect("its disk was not harmed")
     }
 }

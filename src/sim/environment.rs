@@ -102,8 +102,8 @@ impl Environment {
     /// Possibly delays a transaction step in the `bytes` that a gateway is about to send to another node.
     pub(super) fn maybe_delay_commit(&mut self, wire: WireId, bytes: &[u8]) {
         let Self { now, network, random, .. } = self;
-        if let Some(jam) = self.commit_delays.maybe_delay(wire, bytes, *now, network, random) {
-            self.trace.log(self.now, || format!("a transaction is ambushed: {jam:?}"));
+        if let Some(delay) = self.commit_delays.maybe_delay(wire, bytes, *now, network, random) {
+            self.trace.log(self.now, || format!("a transaction is ambushed: {delay:?}"));
         }
     }
 
@@ -116,8 +116,8 @@ impl Environment {
         self.network.open(self.now, from, to, port)
     }
 
-    pub(super) fn send_to_core(&mut self, to: CoreAddress, letter: InboxItem) {
-        self.schedule_in(self.cross_core_delay, Event::CoreMessage(to, Box::new(letter)));
+    pub(super) fn send_to_core(&mut self, to: CoreAddress, item: InboxItem) {
+        self.schedule_in(self.cross_core_delay, Event::CoreMessage(to, Box::new(item)));
     }
 }
 

@@ -93,15 +93,15 @@ impl World {
     }
 
     fn heal_node(&mut self, id: NodeId) {
-        let reliefs =
+        let fault_ends =
             [FaultEnd::FreeDiskSpace(id), FaultEnd::ResumeDisk(id), FaultEnd::RestoreDiskSpeed(id)];
-        for relief in reliefs.into_iter().chain([FaultEnd::UnblockCoreQueues(id)]) {
-            self.end_fault(relief);
+        for fault_end in fault_ends.into_iter().chain([FaultEnd::UnblockCoreQueues(id)]) {
+            self.end_fault(fault_end);
         }
         self.resume(id, None);
-        let Self { nodes, env, shape, .. } = self;
+        let Self { nodes, env, spec, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
-        if shape.lease.is_none() {
+        if spec.lease.is_none() {
             node.clock.set_rate(env.now, ACCURATE_RATE);
         }
         if node.process.as_ref().is_none_or(Process::will_exit) {
@@ -112,15 +112,15 @@ impl World {
 
     /// How often each fault happened so far.
     pub fn fault_totals(&self) -> FaultCounts {
-        let mut tally = self.fault_counts.clone();
+        let mut counts = self.fault_counts.clone();
         let PacketFaults { resent, lost, duplicated, reordered, stalled } =
             self.env.network.packet_faults;
-        tally.add(Fault::PacketResent, resent);
-        tally.add(Fault::BatchLost, lost);
-        tally.add(Fault::BatchDoubled, duplicated);
-        tally.add(Fault::BatchOvertaken, reordered);
-        tally.add(Fault::PacketStalled, stalled);
-        tally
+        counts.add(Fault::PacketResent, resent);
+        counts.add(Fault::BatchLost, lost);
+        counts.add(Fault::BatchDoubled, duplicated);
+        counts.add(Fault::BatchOvertaken, reordered);
+        counts.add(Fault::PacketStalled, stalled);
+        counts
     }
 
     /// Kills a node's process, if it is running.
@@ -230,17 +230,17 @@ impl World {
         }
     }
 
-    pub(super) fn end_fault(&mut self, relief: FaultEnd) {
+    pub(super) fn end_fault(&mut self, fault_end: FaultEnd) {
         let now = self.env.now;
-        match relief {
-            FaultEnd::RestoreLinks(ways) => {
-                for way in ways {
-                    self.env.network.restore_route(now, way);
+        match fault_end {
+            FaultEnd::RestoreLinks(routes) => {
+                for route in routes {
+                    self.env.network.restore_route(now, route);
                 }
             }
-            FaultEnd::Flap(ways, left) => self.flap_links(ways, left),
-            FaultEnd::ResumeProcess(id, life) => self.resume(id, Some(life)),
-            FaultEnd::NormalNetwork => self.env.network.conditions = self.shape.network,
+            FaultEnd::Flap(routes, left) => self.flap_links(routes, left),
+            FaultEnd::ResumeProcess(id, pid) => self.resume(id, Some(pid)),
+            FaultEnd::NormalNetwork => self.env.network.conditions = self.spec.network,
             FaultEnd::FreeDiskSpace(id) => self.node_mut(id).disk.set_full(false),
             FaultEnd::ResumeDisk(id) => {
                 self.nodes.get_mut(&id).expect("a node of the cluster").resume_disk(&mut self.env);
@@ -250,8 +250,8 @@ impl World {
         }
     }
 
-    fn resume(&mut self, id: NodeId, life: Option<Pid>) {
-        self.nodes.get_mut(&id).expect("a node of the cluster").resume(&mut self.env, life);
+    fn resume(&mut self, id: NodeId, pid: Option<Pid>) {
+        self.nodes.get_mut(&id).expect("a node of the cluster").resume(&mut self.env, pid);
     }
 
     /// Schedules the next occurrence of `fault`, if that kind is enabled.
@@ -261,10 +261,10 @@ impl World {
         }
     }
 
-    fn inject_on_all_nodes(&mut self, fault: Fault, harm: impl Fn(&mut Self, NodeId)) {
+    fn inject_on_all_nodes(&mut self, fault: Fault, inject: impl Fn(&mut Self, NodeId)) {
         self.fault_counts.increment(fault);
         for id in self.members() {
-            harm(self, id);
+            inject(self, id);
         }
     }
 
@@ -286,10 +286,10 @@ impl World {
     }
 
     pub(super) fn pause_for(&mut self, id: NodeId, long: Micros) {
-        if let Some(life) = self.node_mut(id).pause() {
+        if let Some(pid) = self.node_mut(id).pause() {
             self.fault_counts.increment(Fault::Pause);
             self.env.trace.log(self.env.now, || format!("{id} stands still for {long}"));
-            self.env.schedule_in(long, Event::EndFault(FaultEnd::ResumeProcess(id, life)));
+            self.env.schedule_in(long, Event::EndFault(FaultEnd::ResumeProcess(id, pid)));
         }
     }
 
@@ -353,7 +353,7 @@ impl World {
 
     fn inject_clock_fault(&mut self, fault: Fault, id: NodeId) {
         let runs = self.node_mut(id).process.is_some();
-        let leases = self.shape.lease.is_some();
+        let leases = self.spec.lease.is_some();
         let random = self.fault_mix.rng_for(fault);
         match fault {
             Fault::ClockRate if leases && runs => {}
@@ -376,7 +376,7 @@ impl World {
         let random = self.fault_mix.rng_for(fault);
         let (long, slowness) = (period(random, DISK_FAULT_DURATION), 1 << random.u32(1..7));
         let disk = &mut self.node_mut(id).disk;
-        let relief = match fault {
+        let fault_end = match fault {
             Fault::DiskFull => {
                 disk.set_full(true);
                 FaultEnd::FreeDiskSpace(id)
@@ -392,7 +392,7 @@ impl World {
         };
         self.fault_counts.increment(fault);
         self.env.trace.log(self.env.now, || format!("{id}: {fault} for {long}"));
-        self.env.schedule_in(long, Event::EndFault(relief));
+        self.env.schedule_in(long, Event::EndFault(fault_end));
     }
 
     /// Makes the next log write of a random core fail.

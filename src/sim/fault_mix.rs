@@ -8,8 +8,8 @@
 
 use sunstar_base::Micros;
 
+use super::cluster_spec::Spec;
 use super::faults::Fault;
-use super::shape::Spec;
 
 #[derive(Debug)]
 pub(super) struct FaultMix {
@@ -91,30 +91,30 @@ const EXCLUSIVE_FAULT_SETS: &[&[Fault]] = &[
 
 impl FaultMix {
     /// Randomly selects a run's kinds of faults and their rates.
-    pub(super) fn new(shape: &Spec, mut random: fastrand::Rng) -> Self {
+    pub(super) fn new(spec: &Spec, mut random: fastrand::Rng) -> Self {
         let disabled = |_| FaultSource { interval: None, random: random.fork() };
         let mut kinds: Vec<FaultSource> = Fault::ALL.iter().map(disabled).collect();
         for &(fault, every) in FAULT_INTERVALS {
             let rarely = 1 << random.u32(0..5);
             let chosen = random.bool();
             // Leases assume steady clocks, so a running process's clock must not jump.
-            let spared = shape.lease.is_some() && fault == Fault::ClockJump;
+            let spared = spec.lease.is_some() && fault == Fault::ClockJump;
             if chosen && !spared {
                 kinds[fault as usize].interval = Some(Micros(every.0 * rarely));
             }
         }
-        let mut swarm = Self { kinds, is_active: false };
+        let mut mix = Self { kinds, is_active: false };
         if random.u32(0..MAP_CHANGES_ONE_IN) > 0 {
             for &fault in MAP_CHANGE_FAULTS {
-                swarm.disable(fault);
+                mix.disable(fault);
             }
         }
         // Disk damage is limited by the members in the map, so it must not be combined with membership changes.
         let mine = EXCLUSIVE_FAULT_SETS[random.usize(0..EXCLUSIVE_FAULT_SETS.len())];
         for &fault in EXCLUSIVE_FAULT_SETS.concat().iter().filter(|fault| !mine.contains(fault)) {
-            swarm.disable(fault);
+            mix.disable(fault);
         }
-        swarm
+        mix
     }
 
     pub(super) fn disable(&mut self, fault: Fault) {

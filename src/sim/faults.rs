@@ -132,7 +132,7 @@ faults! {
 
 impl Fault {
     /// Whether the fault is never scheduled at random, but results from other faults or from a lasting-fault run.
-    pub const fn is_secondary(self) -> bool {
+    pub const fn is_indirect(self) -> bool {
         matches!(
             self,
             Self::Undrain
@@ -202,10 +202,10 @@ mod tests {
 
     #[test]
     fn faults_are_counted_by_kind_and_have_unique_names() {
-        let mut tally = FaultCounts::default();
-        tally.increment(Fault::Crash);
-        tally.add(Fault::Break, 3);
-        assert_eq!((tally.get(Fault::Crash), tally.get(Fault::Break), tally.total()), (1, 3, 4));
+        let mut counts = FaultCounts::default();
+        counts.increment(Fault::Crash);
+        counts.add(Fault::Break, 3);
+        assert_eq!((counts.get(Fault::Crash), counts.get(Fault::Break), counts.total()), (1, 3, 4));
         let names: std::collections::BTreeSet<_> = Fault::ALL.iter().map(|it| it.name()).collect();
         assert_eq!(names.len(), Fault::ALL.len());
     }

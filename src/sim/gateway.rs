@@ -14,12 +14,12 @@ use sunstar_resp::{
 use sunstar_wire::pubsub::ToGateway;
 
 use super::environment::wire_of;
+use super::event_loop::IoContext;
 use super::inbox::InboxItem;
 use super::network::WireId;
 use super::packet::Port;
 use super::process::{Core, Process};
 use super::sockets::Role;
-use super::turn::IoContext;
 
 /// A placeholder address for both ends of every connection. The gateway only displays it.
 pub(super) const PLACEHOLDER_ADDRESS: SocketAddr =
@@ -32,9 +32,9 @@ const CHUNK_BYTES_MIN: usize = 64;
 /// The gateway settings shared by all nodes of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GatewayConfig {
-    /// See [`Settings::proxies`].
-    pub(super) forwards: bool,
-    /// See [`Settings::command_timeout`].
+    /// Whether gateways forward commands instead of answering `MOVED`; see [`Settings::proxies`].
+    pub(super) forwards_commands: bool,
+    /// The time after which a command's outcome is reported as unknown; see [`Settings::command_timeout`].
     pub(super) timeout: Micros,
 }
 
@@ -53,7 +53,7 @@ impl GatewayConfig {
             smp,
             client_address: Port::Client.address(host),
             listeners: vec![PLACEHOLDER_ADDRESS],
-            proxies: self.forwards,
+            proxies: self.forwards_commands,
             command_timeout: self.timeout,
             seed,
             started_at: now,
@@ -151,11 +151,11 @@ impl Process {
             Output::PauseKeyRemoval { until } => {
                 self.core(core).step(io.now, Input::ClientsPaused { until });
             }
-            Output::ReportChanges { enabled } => {
+            Output::ReportKeyChanges { enabled } => {
                 self.core(core).step(io.now, Input::TrackChanges { enabled });
             }
             Output::PubSub(message) => self.core(core).step(io.now, Input::PubSub(message)),
-            // These outputs only bound socket memory, which is not simulated.
+            // Ignore the gateway outputs that only limit socket memory, which is not simulated.
             Output::PauseReading { .. }
             | Output::ResumeReading { .. }
             | Output::ClientMemory { .. }
@@ -206,14 +206,14 @@ impl Core {
 
     /// Returns the gateway's new cluster view if it has changed. Building one at every tick would be too slow.
     fn updated_cluster_view(&mut self) -> Option<View> {
-        let has_rested = self.view_checked_turn.replace(self.turn_count) == Some(self.turn_count)
+        let was_idle = self.view_checked_turn.replace(self.turn_count) == Some(self.turn_count)
             && !self.has_input;
         let old = self.transport.as_ref()?.gateway.view();
         let (map, peers) = (self.peering.map(), self.peering.nodes());
         let groups = map.groups.iter().map(|group| group.id);
         let leaders = groups.filter_map(|id| Some((id, self.reactor.nearest_leader_of(id)?)));
         let is_same = old.map.epoch == map.epoch
-            && (has_rested
+            && (was_idle
                 || leaders.clone().eq(old.leaders.iter().map(|(&group, &node)| (group, node))))
             && peers.iter().all(|(id, peer)| {
                 old.nodes.get(id).is_some_and(|it| (it.is_up, it.since) == (peer.up, peer.up_at))

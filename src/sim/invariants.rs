@@ -3,7 +3,7 @@
 //! - One leader at most per group and term.
 //! - Within the life of a process no term and no commit index falls.
 //! - After the same entry all replicas of a group hold the same: keys, values, sessions.
-//! - No slot is served by two groups (`owners`).
+//! - No slot is served by two groups (`slot_owners`).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use sunstar_reactor::ReplicaView;
 use super::environment::Environment;
 use super::event::Pid;
 use super::node::Node;
-use super::owners::SlotOwners;
+use super::slot_owners::SlotOwners;
 
 /// The observed history of all replicas, against which the invariants are checked.
 #[derive(Debug, Default)]
@@ -43,14 +43,14 @@ impl Invariants {
     ///
     /// # Panics
     /// If a replica contradicts another replica or its own earlier state.
-    pub(super) fn observe(&mut self, out: &mut Environment, node: &Node, core: CoreId) {
+    pub(super) fn observe(&mut self, env: &mut Environment, node: &Node, core: CoreId) {
         let Some(process) = &node.process else { return };
         let Some(core) = process.cores().nth(usize::from(core.0)) else { return };
         for replica in core.reactor.replicas() {
-            if self.observe_replica(out, node.id, process.id, &replica) {
+            if self.observe_replica(env, node.id, process.id, &replica) {
                 let served = core.reactor.served_slots(replica.group);
                 let served = served.expect("a group of this core");
-                self.slot_owners.observe(out.now, replica.group, replica.applied_index, served);
+                self.slot_owners.observe(env.now, replica.group, replica.applied_index, served);
             }
             let begun = self.visible_index.entry(replica.group).or_default();
             *begun = (*begun).max(Index(replica.applied_index.0 + replica.unapplied.min(1)));
@@ -64,7 +64,7 @@ impl Invariants {
     }
 
     fn track_migration(&mut self, id: NodeId, replica: &ReplicaView) {
-        let moves = replica.leads && replica.arriving + replica.leaving > 0;
+        let moves = replica.leads && replica.arriving_slots + replica.leaving_slots > 0;
         if moves {
             self.migrations.entry(id).or_default().insert(replica.group);
         } else if let Some(groups) = self.migrations.get_mut(&id) {
@@ -86,7 +86,7 @@ impl Invariants {
     /// Checks one replica, and returns whether its progress has changed.
     fn observe_replica(
         &mut self,
-        out: &mut Environment,
+        env: &mut Environment,
         id: NodeId,
         process_id: Pid,
         replica: &ReplicaView,
@@ -101,7 +101,7 @@ impl Invariants {
         if before == Some(seen) {
             return false;
         }
-        out.trace.log(out.now, || {
+        env.trace.log(env.now, || {
             let ReplicaView { leads, last_index, state_hash, .. } = *replica;
             let leads = if leads { ", leads" } else { "" };
             format!(

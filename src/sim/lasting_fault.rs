@@ -37,7 +37,7 @@ const SCATTERED_MOVES: u32 = 6;
 /// The kind of fault that persists throughout a lasting-fault run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum FaultKind {
+pub enum LastingFault {
     /// A kind of lasting fault chosen by the seed.
     Any,
     /// Only the link between the leaders of a migration's source and destination group is down.
@@ -58,9 +58,9 @@ pub enum FaultKind {
     Loss,
 }
 
-impl FaultKind {
+impl LastingFault {
     /// Resolves `Any` to a kind by `seed`. `Laggard` runs take twenty times as long, so they are the rarest.
-    pub(super) fn resolve(self, seed: u64) -> Self {
+    pub(super) fn resolve_any(self, seed: u64) -> Self {
         match (self, seed % 4) {
             (Self::Any, _) if seed % 51 == 4 => Self::Laggard,
             (Self::Any, _) if seed % 51 == 21 => Self::Sessions,
@@ -78,7 +78,7 @@ impl FaultKind {
 /// Keeps slots moving, and injects the lasting fault.
 #[derive(Debug)]
 pub(super) struct LastingFaultInjector {
-    kind: FaultKind,
+    kind: LastingFault,
     /// The slots that clients use.
     used_slots: Vec<Slot>,
     /// When the shard map changes stop.
@@ -117,7 +117,7 @@ impl FaultTargets {
 
 impl LastingFaultInjector {
     pub(super) fn new(
-        kind: FaultKind,
+        kind: LastingFault,
         used_slots: Vec<Slot>,
         ends_at: Time,
         mut random: fastrand::Rng,
@@ -144,7 +144,7 @@ impl LastingFaultInjector {
             return;
         }
         if now >= self.next_move_at {
-            let pause_max = if self.kind == FaultKind::Laggard { 160_000 } else { 1_500_000 };
+            let pause_max = if self.kind == LastingFault::Laggard { 160_000 } else { 1_500_000 };
             // Sometimes start the next move while the slots of the previous one are still frozen.
             let pause_max = if self.random.u32(..3) == 0 { 10_000 } else { pause_max };
             self.next_move_at = now + Micros(self.random.u64(1_000..pause_max));
@@ -185,7 +185,7 @@ impl LastingFaultInjector {
     }
 
     fn inject(&mut self, world: &mut World) {
-        if self.kind == FaultKind::Clocks {
+        if self.kind == LastingFault::Clocks {
             self.next_fault_at = Some(world.now() + Micros(self.random.u64(FAULT_INTERVAL_MICROS)));
             return self.inject_clock_fault(world);
         }
@@ -195,47 +195,49 @@ impl LastingFaultInjector {
             self.next_fault_at = (!is_full).then_some(world.now() + Micros::from_millis(50));
             return;
         }
-        let Some((slot, giver, _)) = world.invariants.slot_owners.unserved_slots().next() else {
+        let Some((slot, source, _)) = world.invariants.slot_owners.unserved_slots().next() else {
             return;
         };
         let map = world.env.map.clone();
         let members = |group| map.group(group).map(|info| info.members.clone()).unwrap_or_default();
-        let taker = map.group_of(slot);
+        let destination = map.group_of(slot);
         match self.kind {
-            FaultKind::Link => {
-                let leaders = [giver, taker].map(|group| world.invariants.leader_of(group));
+            LastingFault::Link => {
+                let leaders = [source, destination].map(|group| world.invariants.leader_of(group));
                 let [Some(one), Some(other)] = leaders else { return };
                 if one == other {
                     return;
                 }
                 world.cut_links(Fault::Bridge, &[(one, other), (other, one)]);
             }
-            FaultKind::Sessions => {
-                return world.fault_targets.group_with_full_sessions = Some(taker);
+            LastingFault::Sessions => {
+                return world.fault_targets.group_with_full_sessions = Some(destination);
             }
-            FaultKind::Quorum if world.lose_quorum() => {}
-            FaultKind::Quorum => return self.next_fault_at = Some(world.now() + SLOT_DOWNTIME_MAX),
-            FaultKind::Memory => {
-                for node in members(taker) {
+            LastingFault::Quorum if world.lose_quorum() => {}
+            LastingFault::Quorum => {
+                return self.next_fault_at = Some(world.now() + SLOT_DOWNTIME_MAX);
+            }
+            LastingFault::Memory => {
+                for node in members(destination) {
                     world.fault_targets.short_of_memory.insert(node);
                     world.restart_with_memory(node, Some(1 << self.random.u32(4..16)));
                 }
             }
-            FaultKind::Disk => {
-                for node in members(taker).into_iter().skip(self.random.usize(..2)) {
+            LastingFault::Disk => {
+                for node in members(destination).into_iter().skip(self.random.usize(..2)) {
                     world.fault_targets.disk_full.insert(node);
                     world.fault_counts.increment(Fault::DiskFull);
                     world.node_mut(node).disk.set_full(true);
                 }
             }
             _ => {
-                let mut nodes = members(if self.random.bool() { giver } else { taker });
+                let mut nodes = members(if self.random.bool() { source } else { destination });
                 nodes.retain(|node| !members(META).contains(node));
                 if nodes.len() < 2 {
                     return;
                 }
                 world.isolate_nodes(nodes);
-                if self.kind == FaultKind::Loss {
+                if self.kind == LastingFault::Loss {
                     world.destroy_isolated_nodes();
                 } else if self.random.bool() {
                     self.scattered_moves_left = SCATTERED_MOVES;
@@ -249,7 +251,7 @@ impl LastingFaultInjector {
     fn inject_clock_fault(&mut self, world: &mut World) {
         let nodes = world.members();
         let node = nodes[self.random.usize(..nodes.len())];
-        let away = period(&mut self.random, PROCESS_DOWNTIME);
+        let downtime = period(&mut self.random, PROCESS_DOWNTIME);
         let ahead = period(&mut self.random, CLOCK_ERROR_RANGE).0.cast_signed();
         let wrong = if self.random.bool() { ahead } else { -ahead };
         let what = self.random.u32(..7);
@@ -269,18 +271,18 @@ impl LastingFaultInjector {
             3 => {
                 world.kill(node);
                 world.set_wall_clock(node, self.clock_offset + wrong);
-                world.restart_in(away, node);
+                world.restart_in(downtime, node);
             }
             // Only set the clock ahead: log time uses the lower of two clocks, so a slow one could hide a full outage.
             4 => {
                 for &node in &nodes {
                     world.kill(node);
-                    world.restart_in(away, node);
+                    world.restart_in(downtime, node);
                 }
                 world.set_wall_clock(node, self.clock_offset + ahead);
             }
-            5 => world.pause_for(node, away),
-            _ => nodes.iter().for_each(|&node| world.pause_for(node, away)),
+            5 => world.pause_for(node, downtime),
+            _ => nodes.iter().for_each(|&node| world.pause_for(node, downtime)),
         }
     }
 }
@@ -289,12 +291,12 @@ impl World {
     /// Returns a slot that has been unserved for too long, with the group that last served it.
     pub(super) fn long_unserved_slot(&self) -> Option<(Slot, GroupId)> {
         let mut unserved = self.invariants.slot_owners.unserved_slots();
-        let found = unserved.find(|&(slot, giver, since)| {
+        let found = unserved.find(|&(slot, source, since)| {
             since + SLOT_DOWNTIME_MAX < self.now()
-                && !self.is_group_isolated(giver)
+                && !self.is_group_isolated(source)
                 && !self.fault_targets.stuck_slots.contains(slot)
         });
-        found.map(|(slot, giver, _)| (slot, giver))
+        found.map(|(slot, source, _)| (slot, source))
     }
 
     /// Returns a slot that has not reached its owner, although the fault affects neither group.
@@ -302,8 +304,9 @@ impl World {
         Slot::all().find(|&slot| {
             let owner = self.map().group_of(slot);
             let holder = self.invariants.slot_owners.serving_group(slot);
-            holder
-                .is_some_and(|it| it != owner && !self.is_affected(it) && !self.is_affected(owner))
+            holder.is_some_and(|it| {
+                it != owner && !self.is_group_affected(it) && !self.is_group_affected(owner)
+            })
         })
     }
 
@@ -311,7 +314,7 @@ impl World {
     pub(super) fn must_serve(&self, slot: Slot) -> bool {
         let holder = self.invariants.slot_owners.serving_group(slot);
         // The slot's owner must be reachable too, because it redirects clients to the current holder.
-        holder.is_some_and(|it| !self.is_affected(it))
+        holder.is_some_and(|it| !self.is_group_affected(it))
             && !self.is_group_isolated(self.map().group_of(slot))
     }
 
@@ -330,7 +333,7 @@ impl World {
         }
     }
 
-    fn is_affected(&self, group: GroupId) -> bool {
+    fn is_group_affected(&self, group: GroupId) -> bool {
         let FaultTargets { short_of_memory, disk_full, .. } = &self.fault_targets;
         self.map().group(group).is_some_and(|info| {
             info.members.iter().any(|node| short_of_memory.contains(node))
@@ -346,9 +349,9 @@ impl World {
 
     fn isolate_nodes(&mut self, nodes: Vec<NodeId>) {
         let others = self.members().into_iter().filter(|node| !nodes.contains(node));
-        let ways =
+        let routes =
             others.flat_map(|other| nodes.iter().flat_map(move |&it| [(it, other), (other, it)]));
-        self.cut_links(Fault::Partition, &ways.collect::<Vec<Route>>());
+        self.cut_links(Fault::Partition, &routes.collect::<Vec<Route>>());
         self.fault_targets.isolated_nodes.extend(nodes);
         let map = self.env.map.clone();
         let was_theirs = |slot: &Slot| {

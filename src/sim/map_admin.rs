@@ -18,13 +18,13 @@ use sunstar_reactor::{
 };
 
 use super::clock::NodeClock;
+use super::cluster_spec::node_info;
 use super::event::Event;
 use super::fault_mix::period;
 use super::faults::Fault;
 use super::inbox::InboxItem;
 use super::node::{Membership, Node};
 use super::process::Process;
-use super::shape::node_info;
 use super::world::World;
 
 /// The request ID bit that marks requests to change the shard map.
@@ -108,7 +108,7 @@ impl World {
     }
 
     /// Returns the number of map changes that the shard master has confirmed.
-    pub fn map_changes(&self) -> u64 {
+    pub fn map_change_count(&self) -> u64 {
         self.map_admin.confirmed_changes
     }
 
@@ -163,7 +163,7 @@ impl World {
 
     /// Whether the shard master has answered all of the simulated operator's requests.
     pub(super) fn admin_tasks_done(&mut self) -> bool {
-        self.take_placement_answers();
+        self.collect_map_responses();
         self.map_admin.tasks.is_empty()
     }
 
@@ -181,7 +181,7 @@ impl World {
 
     /// Handles the shard master's responses, and sends or retries the due requests.
     pub(super) fn poll_map_admin(&mut self) {
-        self.take_placement_answers();
+        self.collect_map_responses();
         let now = self.env.now;
         let due = self.map_admin.tasks.iter().filter(|(_, task)| task.not_before <= now);
         let due: Vec<(u64, AdminAction)> =
@@ -212,11 +212,11 @@ impl World {
         let running = self.nodes.values().filter(|node| node.process.is_some());
         let running: Vec<NodeId> =
             running.map(|node| node.id).filter(|&id| self.fault_targets.is_reachable(id)).collect();
-        let Some(asked) = self.map_admin.random.choice(running) else { return };
+        let Some(recipient) = self.map_admin.random.choice(running) else { return };
         let Self { nodes, env, map_admin, .. } = self;
-        let process = nodes.get_mut(&asked).and_then(|node| node.process.as_mut());
+        let process = nodes.get_mut(&recipient).and_then(|node| node.process.as_mut());
         let Some(process) = process else { return };
-        env.trace.log(env.now, || format!("{asked} is asked for {operation:?}"));
+        env.trace.log(env.now, || format!("{recipient} is asked for {operation:?}"));
         let ticket = REQUEST_ID_TAG | number;
         process.push_input(
             env,
@@ -226,20 +226,22 @@ impl World {
         map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
     }
 
-    fn take_placement_answers(&mut self) {
+    fn collect_map_responses(&mut self) {
         let mut answers = Vec::new();
         for node in self.nodes.values_mut() {
-            let its = node.replies.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0);
-            answers.extend(its.map(|answer| (answer.ticket & !REQUEST_ID_TAG, answer.answer)));
+            let responses =
+                node.replies.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0);
+            answers
+                .extend(responses.map(|answer| (answer.ticket & !REQUEST_ID_TAG, answer.answer)));
         }
         for (number, answer) in answers {
             if let AdminOutcome::Placement(answer) = answer {
-                self.take_placement_answer(number, answer);
+                self.handle_map_response(number, answer);
             }
         }
     }
 
-    fn take_placement_answer(&mut self, number: u64, answer: PlacementAnswer) {
+    fn handle_map_response(&mut self, number: u64, answer: PlacementAnswer) {
         // The task may already be finished, because a retried request can be answered twice.
         let Some(task) = self.map_admin.tasks.remove(&number) else { return };
         let AdminAction::SendRequest(fault, operation) = &task.action else { return };
@@ -323,7 +325,7 @@ impl World {
         self.map_admin.tasks.remove(&number);
         let after = period(&mut self.map_admin.random, NODE_START_DELAY);
         let node = self.node_mut(id);
-        if node.membership == Membership::Newcomer {
+        if node.membership == Membership::Joining {
             node.set_join_map(map);
             self.restart_in(after, id);
         }
@@ -339,9 +341,9 @@ impl World {
         match fault {
             Fault::Join => {
                 let random = self.fault_mix.rng_for(fault);
-                let room = GROUPS_MAX.saturating_sub(map.groups.len()).min(2);
-                (room > 0).then(|| {
-                    let groups = random.u32(1..=u32::try_from(room).expect("a few"));
+                let addable = GROUPS_MAX.saturating_sub(map.groups.len()).min(2);
+                (addable > 0).then(|| {
+                    let groups = random.u32(1..=u32::try_from(addable).expect("a few"));
                     let leaders = u16::try_from(hosts.len().min(DEFAULT_REPLICAS)).expect("a few");
                     let lanes = if random.bool() { random.u16(1..=leaders) } else { 1 };
                     PlacementOperation::Join { groups, lanes }
@@ -375,10 +377,10 @@ impl World {
         let to = random.choice(staying.iter().copied()).filter(|_| staying.len() > 1)?;
         let any = |random: &mut fastrand::Rng| random.u16(0..SLOT_COUNT);
         let slots = match random.u32(0..10) {
-            3 if self.shape.gathers_slots => {
+            3 if self.spec.gathers_slots => {
                 return Some(PlacementOperation::Gather { auto: random.bool() });
             }
-            4 if self.shape.gathers_slots => return Some(PlacementOperation::Spread {}),
+            4 if self.spec.gathers_slots => return Some(PlacementOperation::Spread {}),
             0 => {
                 let group = map.groups[random.usize(0..map.groups.len())].id;
                 let owned: Vec<u16> = map.owned_slots(group).iter().map(Slot::number).collect();
@@ -403,9 +405,9 @@ impl World {
 
     /// Adds a machine unless the node limit is reached, and returns the operation by which it joins.
     fn add_node(&mut self) -> Option<PlacementOperation> {
-        let there =
+        let node_count =
             self.nodes.values().filter(|node| node.membership != Membership::Retired).count();
-        if there >= NODES_MAX {
+        if node_count >= NODES_MAX {
             return None;
         }
         let smp = self.fault_mix.rng_for(Fault::AddNode).u16(1..=2);
@@ -419,7 +421,7 @@ impl World {
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
         let mut seed = random.fork();
         let mut node = Node::new(id, smp, ShardMap::clone(&self.env.map), clock, &mut seed);
-        node.membership = Membership::Newcomer;
+        node.membership = Membership::Joining;
         self.nodes.insert(id, node);
         join_operation(node_info(id))
     }

@@ -202,8 +202,8 @@ impl Network {
         let mut forgotten = Vec::new();
         for (&wire, connection) in &mut self.connections {
             for side in [Side::Caller, Side::Callee] {
-                let is_meant = connection.hosts[side.index()] == host;
-                if is_meant && std::mem::take(&mut connection.lost_power[side.index()]) {
+                let is_affected = connection.hosts[side.index()] == host;
+                if is_affected && std::mem::take(&mut connection.lost_power[side.index()]) {
                     forgotten.push((wire, side));
                 }
             }
@@ -246,8 +246,8 @@ impl Network {
 
     /// Returns the connections between two hosts, in both directions.
     pub(super) fn connections_between(&self, one: NodeId, other: NodeId) -> Vec<WireId> {
-        let meant = |it: &Connection| it.hosts == [one, other] || it.hosts == [other, one];
-        self.connections.iter().filter(|(_, it)| meant(it)).map(|(&wire, _)| wire).collect()
+        let is_between = |it: &Connection| it.hosts == [one, other] || it.hosts == [other, one];
+        self.connections.iter().filter(|(_, it)| is_between(it)).map(|(&wire, _)| wire).collect()
     }
 
     /// Returns the connecting and the accepting host, if the connection still exists.
@@ -278,10 +278,10 @@ impl Network {
         self.blocked_routes.remove(&route);
         for (&wire, connection) in &mut self.connections {
             for to in [Side::Caller, Side::Callee] {
-                let is_meant =
+                let is_affected =
                     (connection.hosts[to.other().index()], connection.hosts[to.index()]) == route;
                 let stream = &mut connection.streams[to.index()];
-                if !is_meant || !std::mem::take(&mut stream.is_blocked) {
+                if !is_affected || !std::mem::take(&mut stream.is_blocked) {
                     continue;
                 }
                 let resumed = now + self.conditions.resend_delay(&mut self.random);
@@ -356,8 +356,8 @@ mod tests {
     const HOST_A: NodeId = NodeId(1);
     const HOST_B: NodeId = NodeId(2);
 
-    fn new_network(harsh: bool) -> Network {
-        Network::new(LinkQuality::healthy(), harsh, fastrand::Rng::with_seed(1))
+    fn new_network(is_degraded: bool) -> Network {
+        Network::new(LinkQuality::healthy(), is_degraded, fastrand::Rng::with_seed(1))
     }
 
     /// Returns the first byte of each packet that reaches `side` by `until`.

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Accepted, FoundingConfig, Peering};
+use sunstar_peering::{FoundingConfig, IncarnationRecord, Peering};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{AdminAnswer, Input, OfflineCore, Reactor, ReactorConfig, RecoverError};
@@ -11,19 +11,20 @@ use sunstar_wal::Superblock;
 
 use super::bootstrapper::Bootstrapper;
 use super::clock::NodeClock;
+use super::cluster_spec::Spec;
 use super::disk::{
-    Disk, DiskContents, DiskSpeed, OpenError, OpenSettings, Output, PowerLossDamage, RecoveredDisk,
+    Disk, DiskContents, DiskOutput, DiskSpeed, OpenError, OpenSettings, PowerLossDamage,
+    RecoveredDisk,
 };
 use super::environment::Environment;
 use super::event::{Event, Pid};
+use super::event_loop::{IoContext, TurnOutcome};
 use super::hardware::{BandwidthLimit, InputMeter};
 use super::inbox::InboxItem;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored_incarnations;
 use super::process::{Core, Process};
-use super::shape::Spec;
-use super::turn::{IoContext, TurnOutcome};
 
 /// The cluster ID of the simulation's initial nodes.
 pub(super) const CLUSTER_ID: ClusterId = ClusterId(0x5075_a235);
@@ -74,7 +75,7 @@ pub(super) struct UnmountedDisk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Membership {
     /// The node is being added, and has not started yet.
-    Newcomer,
+    Joining,
     Member,
     /// The node was removed, and never starts again.
     Retired,
@@ -117,83 +118,83 @@ impl Node {
         }
     }
 
-    pub(super) fn time(&self, out: &Environment) -> Time {
-        self.clock.read(out.now)
+    pub(super) fn time(&self, env: &Environment) -> Time {
+        self.clock.read(env.now)
     }
 
     /// Starts the node's process from its disk.
     ///
     /// # Errors
     /// If recovery from the disk fails.
-    pub(super) fn start(&mut self, out: &mut Environment, shape: &Spec) -> Result<(), StartError> {
+    pub(super) fn start(&mut self, env: &mut Environment, spec: &Spec) -> Result<(), StartError> {
         assert!(self.process.is_none(), "{} runs", self.id);
-        let now = self.time(out);
-        let RecoveredDisk { superblock, map, cores, formatted, .. } = self.open_disk(shape)?;
+        let now = self.time(env);
+        let RecoveredDisk { superblock, map, cores, was_blank, .. } = self.open_disk(spec)?;
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
-            let config = self.config(core, now, shape, &map, &superblock);
+            let config = self.config(core, now, spec, &map, &superblock);
             let peering = Peering::new(
                 now,
                 peering_settings(self, &config),
                 map.clone(),
                 stored_incarnations(&self.disk),
             );
-            let transport = out
+            let transport = env
                 .gateway_config
                 .map(|gateways| gateways.open(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
-            reactor.set_limits(shape.limits);
-            reactor.record_cpu_wait(shape.cpu_wait);
-            reactor.step(now, Input::LimitFullMesh { nodes_max: shape.full_mesh_nodes_max });
-            reactor.step(now, Input::CapClusterVersion { version_max: out.version_max });
-            if shape.gathers_slots {
+            reactor.set_limits(spec.limits);
+            reactor.record_cpu_wait(spec.cpu_wait);
+            reactor.step(now, Input::LimitFullMesh { nodes_max: spec.full_mesh_nodes_max });
+            reactor.step(now, Input::CapClusterVersion { version_max: env.version_max });
+            if spec.gathers_slots {
                 reactor.step(now, Input::ConcentrateSlotsAtBootstrap);
             }
-            if shape.is_supervised {
+            if spec.is_supervised {
                 reactor.step(now, Input::SuperviseAtFirstStart { auto_balance: false });
             }
-            let input_meter = shape.hardware.map(InputMeter::new);
+            let input_meter = spec.hardware.map(InputMeter::new);
             started.push(Core { input_meter, ..Core::new(reactor, peering, transport) });
         }
-        if let Some(hardware) = shape.hardware.filter(|_| !out.network.has_bandwidth_limit(self.id))
+        if let Some(hardware) = spec.hardware.filter(|_| !env.network.has_bandwidth_limit(self.id))
         {
-            out.network.limit_bandwidth(self.id, hardware.link_bytes_per_us);
+            env.network.limit_bandwidth(self.id, hardware.link_bytes_per_us);
             self.disk.bandwidth = BandwidthLimit::new(hardware.disk_bytes_per_us);
         }
         if !std::mem::replace(&mut self.has_power, true) {
-            out.network.on_power_restored(out.now, self.id);
+            env.network.on_power_restored(env.now, self.id);
         }
-        let process_id = out.next_process_id();
+        let process_id = env.next_process_id();
         let process = Process::new(self.id, superblock.incarnation, process_id, started);
         let process = self.process.insert(process);
-        (process.has_formatted, process.free_bytes) = (formatted, shape.free_disk_bytes);
-        out.trace.log(out.now, || format!("{} starts", self.id));
-        out.schedule_in(Micros(1), Event::Tick { node: self.id, process_id });
+        (process.has_formatted, process.free_bytes) = (was_blank, spec.free_disk_bytes);
+        env.trace.log(env.now, || format!("{} starts", self.id));
+        env.schedule_in(Micros(1), Event::Tick { node: self.id, process_id });
         Ok(())
     }
 
     /// Opens the data of each core of a stopped node, as `recover-quorum` does.
     pub(super) fn open_offline(
         &mut self,
-        out: &Environment,
-        shape: &Spec,
+        env: &Environment,
+        spec: &Spec,
     ) -> Result<Vec<OfflineCore>, StartError> {
-        let RecoveredDisk { superblock, map, cores, .. } = self.open_disk(shape)?;
-        let config = |core| self.config(CoreId(core), self.time(out), shape, &map, &superblock);
+        let RecoveredDisk { superblock, map, cores, .. } = self.open_disk(spec)?;
+        let config = |core| self.config(CoreId(core), self.time(env), spec, &map, &superblock);
         (0..)
             .zip(cores)
             .map(|(core, found)| Ok(OfflineCore::recover(config(core), found)?))
             .collect()
     }
 
-    fn open_disk(&mut self, shape: &Spec) -> Result<RecoveredDisk, OpenError> {
+    fn open_disk(&mut self, spec: &Spec) -> Result<RecoveredDisk, OpenError> {
         let settings = OpenSettings {
             cluster: self.identity.cluster,
             node: self.identity.node_id,
             map: &self.first_map,
             joining: self.has_joined,
             cores: self.core_count,
-            segment_bytes: shape.segment_bytes,
+            segment_bytes: spec.segment_bytes,
             crashes_in_reshard: std::mem::take(&mut self.crashes_in_reshard),
         };
         self.disk.start(&settings)
@@ -203,7 +204,7 @@ impl Node {
         &self,
         core: CoreId,
         now: Time,
-        shape: &Spec,
+        spec: &Spec,
         map: &ShardMap,
         superblock: &Superblock,
     ) -> ReactorConfig {
@@ -218,16 +219,16 @@ impl Node {
             shard_map: map.clone(),
             seed: wall_offset ^ now.0 ^ incarnation.0.rotate_left(u32::from(core.0)),
             wall_offset,
-            election_timeout: shape.election_timeout,
-            heartbeat_interval: shape.heartbeat_interval,
-            lease: shape.lease,
-            segment_bytes: shape.segment_bytes,
+            election_timeout: spec.election_timeout,
+            heartbeat_interval: spec.heartbeat_interval,
+            lease: spec.lease,
+            segment_bytes: spec.segment_bytes,
             log_salt_seed: superblock.log_seed,
             log_writes_in_flight_max: 4,
-            live_segments_max: shape.live_segments_max,
-            entries_memory_max: shape.entries_memory_max,
-            memory_max: self.memory_max.unwrap_or(shape.memory_max),
-            slot_chunk_bytes: shape.chunk_bytes,
+            live_segments_max: spec.live_segments_max,
+            entries_memory_max: spec.entries_memory_max,
+            memory_max: self.memory_max.unwrap_or(spec.memory_max),
+            slot_chunk_bytes: spec.chunk_bytes,
         }
     }
 
@@ -262,13 +263,13 @@ impl Node {
     }
 
     /// Whether a restart from the current disk would succeed, with no replica suspecting data loss.
-    pub(super) fn would_restart_intact(&self, out: &Environment, shape: &Spec) -> bool {
+    pub(super) fn would_restart_intact(&self, env: &Environment, spec: &Spec) -> bool {
         let Ok((superblock, cores)) = self.disk.inspect() else { return false };
         let Ok(kept) = self.disk.stored_map() else { return false };
         let map = kept.as_ref().unwrap_or(&self.first_map);
-        let now = self.time(out);
+        let now = self.time(env);
         (0..).map(CoreId).zip(cores).all(|(core, recovered)| {
-            let config = self.config(core, now, shape, map, &superblock);
+            let config = self.config(core, now, spec, map, &superblock);
             let reactor = Reactor::new(now, config, recovered);
             reactor.is_ok_and(|reactor| reactor.replicas().all(|replica| replica.is_intact))
         })
@@ -277,11 +278,11 @@ impl Node {
     /// Durably accepts another node's new disk. Returns whether that succeeded.
     pub(super) fn readmit_peer(
         &mut self,
-        out: &mut Environment,
+        env: &mut Environment,
         node: NodeId,
         incarnation: Incarnation,
     ) -> bool {
-        let Some((process, mut io)) = self.active_process(out) else { return false };
+        let Some((process, mut io)) = self.active_process(env) else { return false };
         let peering = &mut process.core(CoreId(0)).peering;
         let stored = peering.replace_incarnation(io.clocks(), node, incarnation, io.disk);
         process.pump_peering(CoreId(0), &mut io);
@@ -291,7 +292,8 @@ impl Node {
 
     /// Whether this node has durably accepted `incarnation` as the replacement disk of `node`.
     pub(super) fn has_readmitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        let known = |known: Accepted| known.incarnation == incarnation && known.generation > 0;
+        let known =
+            |known: IncarnationRecord| known.incarnation == incarnation && known.generation > 0;
         stored_incarnations(&self.disk).known(node).is_some_and(known)
     }
 
@@ -331,8 +333,8 @@ impl Node {
     }
 
     /// Stops a removed node permanently.
-    pub(super) fn retire(&mut self, out: &mut Environment) {
-        self.kill(out);
+    pub(super) fn retire(&mut self, env: &mut Environment) {
+        self.kill(env);
         self.membership = Membership::Retired;
     }
 
@@ -342,24 +344,24 @@ impl Node {
     }
 
     /// Kills the node's process, and returns whether one was running.
-    pub(super) fn kill(&mut self, out: &mut Environment) -> bool {
-        if let Some(seeker) = self.bootstrapper.take() {
-            seeker.close_all(out);
+    pub(super) fn kill(&mut self, env: &mut Environment) -> bool {
+        if let Some(bootstrapper) = self.bootstrapper.take() {
+            bootstrapper.close_all(env);
         }
         let Some(process) = self.process.take() else { return false };
         self.disk.crash_process();
         for (wire, side) in process.connections() {
-            out.network.close_abruptly(out.now, wire, side);
+            env.network.close_abruptly(env.now, wire, side);
         }
         true
     }
 
     /// Cuts the machine's power, and returns what the disk lost.
-    pub(super) fn lose_power(&mut self, out: &mut Environment) -> PowerLossDamage {
+    pub(super) fn lose_power(&mut self, env: &mut Environment) -> PowerLossDamage {
         self.has_power = false;
         if let Some(process) = self.process.take() {
             for (wire, side) in process.connections() {
-                out.network.close_silently(wire, side);
+                env.network.close_silently(wire, side);
             }
         }
         self.disk.lose_power()
@@ -372,94 +374,94 @@ impl Node {
     }
 
     /// Resumes the paused process, unless `process_id` identifies a different process.
-    pub(super) fn resume(&mut self, out: &mut Environment, process_id: Option<Pid>) {
+    pub(super) fn resume(&mut self, env: &mut Environment, process_id: Option<Pid>) {
         let Self { process: Some(process), id, .. } = self else { return };
-        let meant = process_id.is_none_or(|process_id| process.id == process_id);
-        if meant && process.resume(out) {
-            out.trace.log(out.now, || format!("{id} goes on"));
+        let is_target = process_id.is_none_or(|process_id| process.id == process_id);
+        if is_target && process.resume(env) {
+            env.trace.log(env.now, || format!("{id} goes on"));
             let process_id = process.id;
-            out.schedule_in(Micros(1), Event::Tick { node: *id, process_id });
+            env.schedule_in(Micros(1), Event::Tick { node: *id, process_id });
         }
     }
 
-    pub(super) fn resume_disk(&mut self, out: &mut Environment) {
+    pub(super) fn resume_disk(&mut self, env: &mut Environment) {
         self.disk.set_stalled(false);
-        schedule_disk(self.id, &self.disk, out);
+        schedule_disk(self.id, &self.disk, env);
     }
 
     pub(super) fn run_core(
         &mut self,
-        out: &mut Environment,
+        env: &mut Environment,
         pid: Pid,
         core: CoreId,
     ) -> TurnOutcome {
         // Ignore a turn scheduled for an earlier process, since the current one may not even have this core.
         let Some(process) = self.process_with_id(pid) else { return TurnOutcome::Idle };
         process.core(core).is_turn_scheduled = false;
-        let Some((process, mut io)) = self.active_process(out) else { return TurnOutcome::Idle };
+        let Some((process, mut io)) = self.active_process(env) else { return TurnOutcome::Idle };
         let disk_due = io.disk.deadline();
-        let turned = process.run_turn(core, &mut io);
-        if turned != TurnOutcome::Idle || self.disk.deadline() != disk_due {
-            schedule_disk(self.id, &self.disk, out);
+        let outcome = process.run_turn(core, &mut io);
+        if outcome != TurnOutcome::Idle || self.disk.deadline() != disk_due {
+            schedule_disk(self.id, &self.disk, env);
         }
-        turned
+        outcome
     }
 
     pub(super) fn deliver_to_core(
         &mut self,
-        out: &mut Environment,
+        env: &mut Environment,
         pid: Pid,
         core: CoreId,
         item: InboxItem,
     ) {
         if let Some(process) = self.process_with_id(pid) {
-            process.push_input(out, core, item);
+            process.push_input(env, core, item);
         }
     }
 
     /// Runs the process's periodic timer, and schedules the next tick.
-    pub(super) fn tick(&mut self, out: &mut Environment, process_id: Pid) {
-        let attentive = self.active_process(out).filter(|(process, _)| process.id == process_id);
-        let Some((process, mut io)) = attentive else { return };
+    pub(super) fn tick(&mut self, env: &mut Environment, process_id: Pid) {
+        let active = self.active_process(env).filter(|(process, _)| process.id == process_id);
+        let Some((process, mut io)) = active else { return };
         let disk_due = io.disk.deadline();
         let next = process.tick(&mut io);
         if self.disk.deadline() != disk_due {
-            schedule_disk(self.id, &self.disk, out);
+            schedule_disk(self.id, &self.disk, env);
         }
-        let at = self.clock.true_time_of(next).max(out.now + Micros(1));
-        out.schedule.push(at, Event::Tick { node: self.id, process_id });
+        let at = self.clock.true_time_of(next).max(env.now + Micros(1));
+        env.schedule.push(at, Event::Tick { node: self.id, process_id });
     }
 
     /// Delivers completed disk operations. Returns whether a write error killed the process.
-    pub(super) fn poll_disk(&mut self, out: &mut Environment, at: Time) -> bool {
+    pub(super) fn poll_disk(&mut self, env: &mut Environment, at: Time) -> bool {
         if self.disk.deadline() != Some(at) {
             return false;
         }
-        while let Some((core, done)) = self.disk.poll(out.now) {
-            if done == Output::WriteFailed {
-                return self.kill(out);
+        while let Some((core, done)) = self.disk.poll(env.now) {
+            if done == DiskOutput::WriteFailed {
+                return self.kill(env);
             }
             if let Some(process) = &mut self.process {
-                process.push_input(out, core, InboxItem::Disk(done));
+                process.push_input(env, core, InboxItem::Disk(done));
             }
         }
-        schedule_disk(self.id, &self.disk, out);
+        schedule_disk(self.id, &self.disk, env);
         false
     }
 
-    pub(super) fn deliver(&mut self, out: &mut Environment, delivery: Delivery) {
+    pub(super) fn deliver(&mut self, env: &mut Environment, delivery: Delivery) {
         let Delivery { wire, side, packet, .. } = delivery;
         if !self.has_power {
-            return out.network.close_silently(wire, side);
+            return env.network.close_silently(wire, side);
         }
-        if let Some(seeker) = &mut self.bootstrapper {
-            return seeker.receive(out, wire, side, &packet);
+        if let Some(bootstrapper) = &mut self.bootstrapper {
+            return bootstrapper.receive(env, wire, side, &packet);
         }
-        let Some(process) = &mut self.process else { return out.close(wire, side) };
+        let Some(process) = &mut self.process else { return env.close(wire, side) };
         if let Packet::Connect(port) = packet {
-            process.accept(out, wire, port);
-        } else if !process.receive(out, wire, &packet) {
-            out.close(wire, side);
+            process.accept(env, wire, port);
+        } else if !process.receive(env, wire, &packet) {
+            env.close(wire, side);
         }
     }
 }
@@ -482,9 +484,9 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
 }
 
 /// Schedules an event for the disk's next completion.
-fn schedule_disk(node: NodeId, disk: &Disk, out: &mut Environment) {
+fn schedule_disk(node: NodeId, disk: &Disk, env: &mut Environment) {
     if let Some(at) = disk.deadline() {
-        out.schedule.push(at.max(out.now), Event::DiskCompletion { node, at });
+        env.schedule.push(at.max(env.now), Event::DiskCompletion { node, at });
     }
 }
 
@@ -505,9 +507,9 @@ mod tests {
     #[test]
     fn a_stale_turn_is_ignored_after_a_restart_with_fewer_cores() {
         let id = NodeId(1);
-        let mut shape = Spec::small(1, 1);
-        shape.cores = vec![3];
-        let mut world = World::new(7, shape);
+        let mut spec = Spec::small(1, 1);
+        spec.cores = vec![3];
+        let mut world = World::new(7, spec);
         let step_until = |world: &mut World, done: &dyn Fn(&Node) -> bool| {
             while !done(&world.nodes[&id]) {
                 world.step();

@@ -40,7 +40,7 @@ impl World {
 
     /// Injects a random partition of kind `fault`, and schedules its end.
     pub(super) fn inject_partition(&mut self, fault: Fault, id: NodeId) {
-        let ways = match fault {
+        let routes = match fault {
             Fault::Partition => self.partition_links(),
             Fault::Bridge => self.bridge_links(id),
             Fault::OneWayCut => self.one_way_links(id),
@@ -48,34 +48,34 @@ impl World {
         };
         let random = self.fault_mix.rng_for(fault);
         let (long, times) = (period(random, PARTITION_DURATION), random.u32(2..8));
-        self.cut_links(fault, &ways);
-        let relief = match fault {
-            Fault::Flap => FaultEnd::Flap(ways, times),
-            _ => FaultEnd::RestoreLinks(ways),
+        self.cut_links(fault, &routes);
+        let fault_end = match fault {
+            Fault::Flap => FaultEnd::Flap(routes, times),
+            _ => FaultEnd::RestoreLinks(routes),
         };
-        self.env.schedule_in(long, Event::EndFault(relief));
+        self.env.schedule_in(long, Event::EndFault(fault_end));
     }
 
     /// Restores flapping links, and schedules `left` more cycles of cutting and restoring them.
-    pub(super) fn flap_links(&mut self, ways: Vec<Route>, left: u32) {
-        for &way in &ways {
-            self.env.network.restore_route(self.env.now, way);
+    pub(super) fn flap_links(&mut self, routes: Vec<Route>, left: u32) {
+        for &route in &routes {
+            self.env.network.restore_route(self.env.now, route);
         }
         if left == 0 || !self.fault_mix.is_active {
             return;
         }
         let random = self.fault_mix.rng_for(Fault::Flap);
         let (pause, long) = (period(random, FLAP_DURATION), period(random, FLAP_DURATION));
-        self.env.schedule_in(pause, Event::CutLinks(ways.clone()));
+        self.env.schedule_in(pause, Event::CutLinks(routes.clone()));
         let after = Micros(pause.0 + long.0);
-        self.env.schedule_in(after, Event::EndFault(FaultEnd::Flap(ways, left - 1)));
+        self.env.schedule_in(after, Event::EndFault(FaultEnd::Flap(routes, left - 1)));
     }
 
-    pub(super) fn cut_links(&mut self, fault: Fault, ways: &[Route]) {
+    pub(super) fn cut_links(&mut self, fault: Fault, routes: &[Route]) {
         self.fault_counts.increment(fault);
-        self.env.trace.log(self.env.now, || format!("{fault}: {ways:?}"));
-        for &way in ways {
-            self.env.network.cut_route(way);
+        self.env.trace.log(self.env.now, || format!("{fault}: {routes:?}"));
+        for &route in routes {
+            self.env.network.cut_route(route);
         }
     }
 
@@ -127,8 +127,8 @@ impl World {
         let random = self.fault_mix.rng_for(Fault::OneWayCut);
         let (there, with) = (random.bool(), random.u64(..));
         let others = self.hosts().filter(|&other| other != id);
-        let meant = others.filter(|&other| is_in_mask(with, other));
-        meant.map(|other| if there { (id, other) } else { (other, id) }).collect()
+        let selected = others.filter(|&other| is_in_mask(with, other));
+        selected.map(|other| if there { (id, other) } else { (other, id) }).collect()
     }
 
     fn links_of(&self, id: NodeId) -> Vec<Route> {

@@ -5,11 +5,11 @@ use sunstar_peering::{Incarnations, Output, ReachedNode, Storage};
 use sunstar_reactor::{Input, PeerSend};
 
 use super::disk::{Disk, FileName};
+use super::event_loop::IoContext;
 use super::inbox::InboxItem;
 use super::packet::Packet;
 use super::process::Process;
 use super::sockets::Role;
-use super::turn::IoContext;
 
 impl Process {
     /// Performs the I/O that the core's `Peering` requests. Must be called after every change to the `Peering`.
@@ -30,10 +30,13 @@ impl Process {
                     out.trace.log(out.now, || format!("{me} closes {wire:?}: {ending}"));
                     self.drop_socket(out, wire);
                 }
-                Output::Broadcast(news) => {
-                    out.trace.log(out.now, || format!("{me} announces {news:?}"));
+                Output::Broadcast(update) => {
+                    out.trace.log(out.now, || format!("{me} announces {update:?}"));
                     for other in (0..self.core_count()).map(CoreId).filter(|&other| other != core) {
-                        out.send_to_core(self.address(other), InboxItem::PeerUpdate(news.clone()));
+                        out.send_to_core(
+                            self.address(other),
+                            InboxItem::PeerUpdate(update.clone()),
+                        );
                     }
                 }
                 Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {

@@ -11,18 +11,18 @@ use sunstar_client::Options;
 use sunstar_kv::Limits;
 use sunstar_raft::Lease;
 
+use super::cluster_spec::Spec;
 use super::gateway::GatewayConfig;
-use super::lasting_fault::FaultKind;
-use super::shape::Spec;
+use super::lasting_fault::LastingFault;
 use super::workload::Workload;
 
 /// A run's configuration, derived from its seed.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
-    pub(super) shape: Spec,
+pub(super) struct RunPlan {
+    pub(super) spec: Spec,
     pub(super) workload: Workload,
     /// The Redis clients' workload. It has no clients unless `gateway_config` is set.
-    pub(super) redis_load: Workload,
+    pub(super) redis_workload: Workload,
     pub(super) gateway_config: Option<GatewayConfig>,
     /// The native clients' options. Each client gets its own seed.
     pub(super) client_options: Options,
@@ -58,35 +58,36 @@ const SINGLE_OWNER_ONE_IN: u8 = 4;
 /// One run in this many reports CPU contention to its cores, which makes them pace their replication rounds.
 const CPU_WAIT_ONE_IN: u8 = 4;
 
-impl Plan {
+impl RunPlan {
     pub(super) fn from_seed(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed ^ 0x70_6c61_6e00);
-        let mut shape = random_shape(&mut random);
-        shape.lanes = random_lane_count(seed);
-        let mut workload = Workload::random(&mut random, &shape.map());
-        shape.segment_bytes = random_segment_bytes(&mut random, &workload);
+        let mut spec = random_spec(&mut random);
+        spec.lanes = random_lane_count(seed);
+        let mut workload = Workload::random(&mut random, &spec.map());
+        spec.segment_bytes = random_segment_bytes(&mut random, &workload);
         let fault_time = Micros::from_secs(random.u64(15..60));
         workload.pause_us = fault_time.0 * workload.clients as u64 / random.u64(COMMANDS_PER_RUN);
         let client_lifetime = Micros::from_secs(random.u64(5..60));
-        let options = client_options(&mut random, shape.election_timeout);
+        let options = client_options(&mut random, spec.election_timeout);
         let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_time.0)));
-        let (redis_load, gateway_config) = random_redis_setup(&mut random, &workload, fault_time);
-        shape.limits = random_limits(seed, gateway_config.is_some());
+        let (redis_workload, gateway_config) =
+            random_redis_setup(&mut random, &workload, fault_time);
+        spec.limits = random_limits(seed, gateway_config.is_some());
         if upgrade_after.is_none() && workload.value_bytes_max < 1_000 {
-            maybe_shrink_memory(&mut shape, &mut random);
+            maybe_shrink_memory(&mut spec, &mut random);
         }
-        shape.gathers_slots =
-            gateway_config.is_some_and(|it| it.forwards) && random.u8(..SINGLE_OWNER_ONE_IN) == 0;
+        spec.gathers_slots = gateway_config.is_some_and(|it| it.forwards_commands)
+            && random.u8(..SINGLE_OWNER_ONE_IN) == 0;
         if random.u8(..CPU_WAIT_ONE_IN) == 0 {
-            shape.cpu_wait = Micros::from_millis(1);
+            spec.cpu_wait = Micros::from_millis(1);
         }
         if random.bool() {
-            shape.free_disk_bytes = 1 << 40;
+            spec.free_disk_bytes = 1 << 40;
         }
         Self {
-            shape,
+            spec,
             workload,
-            redis_load,
+            redis_workload,
             gateway_config,
             client_options: options,
             fault_time,
@@ -96,39 +97,40 @@ impl Plan {
     }
 
     /// Derives the plan of a lasting-fault run, with enough nodes that some groups are unaffected.
-    pub(super) fn for_lasting_fault(seed: u64, kind: FaultKind) -> Self {
+    pub(super) fn for_lasting_fault(seed: u64, kind: LastingFault) -> Self {
         let mut random = fastrand::Rng::with_seed(seed ^ 0x73_6965_6765);
-        let mut shape = random_shape(&mut random);
+        let mut spec = random_spec(&mut random);
         let (nodes, groups) = match kind {
-            FaultKind::Laggard if random.u32(..4) == 0 => (20, 60),
-            FaultKind::Laggard | FaultKind::Loss => (8, 8),
-            FaultKind::Quorum | FaultKind::Sessions => (3, random.u32(2..=3)),
-            FaultKind::Link | FaultKind::Clocks => (random.usize(3..=6), random.u32(2..=5)),
+            LastingFault::Laggard if random.u32(..4) == 0 => (20, 60),
+            LastingFault::Laggard | LastingFault::Loss => (8, 8),
+            LastingFault::Quorum | LastingFault::Sessions => (3, random.u32(2..=3)),
+            LastingFault::Link | LastingFault::Clocks => (random.usize(3..=6), random.u32(2..=5)),
             _ => (7, 7),
         };
-        shape.cores = shape.cores.iter().copied().cycle().take(nodes).collect();
-        (shape.groups, shape.lanes) = (groups, random_lane_count(seed));
-        (shape.segment_bytes, shape.lossy_links) = (2 << 20, false);
-        let mut workload = Workload::random(&mut random, &shape.map());
+        spec.cores = spec.cores.iter().copied().cycle().take(nodes).collect();
+        (spec.groups, spec.lanes) = (groups, random_lane_count(seed));
+        (spec.segment_bytes, spec.lossy_links) = (2 << 20, false);
+        let mut workload = Workload::random(&mut random, &spec.map());
         let fault_time = Micros::from_secs(random.u64(20..30));
         workload.pause_us = fault_time.0 * workload.clients as u64 / COMMANDS_PER_RUN.start;
-        let mut options = client_options(&mut random, shape.election_timeout);
+        let mut options = client_options(&mut random, spec.election_timeout);
         (options.request_timeout, options.connect_timeout) =
-            (shape.election_timeout, shape.election_timeout);
+            (spec.election_timeout, spec.election_timeout);
         // Keep the timeout short: a write of unknown outcome is retried only at the same group, even if that group is lost.
         options.operation_timeout = Micros::from_secs(4);
-        let (redis_load, gateway_config) = random_redis_setup(&mut random, &workload, fault_time);
-        shape.limits = random_limits(seed, gateway_config.is_some());
-        if kind == FaultKind::Memory {
+        let (redis_workload, gateway_config) =
+            random_redis_setup(&mut random, &workload, fault_time);
+        spec.limits = random_limits(seed, gateway_config.is_some());
+        if kind == LastingFault::Memory {
             // The probe of expired-key removal sets thousands of keys in one transaction.
-            shape.limits = Limits { work_max: 16_000_000, ..shape.limits };
-            set_reply_max(&mut shape.limits, 64 << 10);
-            shape.limits.slice_work = shape.limits.slice_work.max(10_000);
+            spec.limits = Limits { work_max: 16_000_000, ..spec.limits };
+            set_reply_max(&mut spec.limits, 64 << 10);
+            spec.limits.slice_work = spec.limits.slice_work.max(10_000);
         }
         Self {
-            shape,
+            spec,
             workload,
-            redis_load,
+            redis_workload,
             gateway_config,
             client_options: options,
             fault_time,
@@ -139,60 +141,60 @@ impl Plan {
 
     /// Configures the run to test the first spreading of slots: one owner, idle groups and ordered pipelines.
     pub(super) fn enable_spreading(&mut self) {
-        self.shape.cores.truncate(3);
-        (self.shape.groups, self.shape.gathers_slots) = (self.shape.groups.max(2), true);
+        self.spec.cores.truncate(3);
+        (self.spec.groups, self.spec.gathers_slots) = (self.spec.groups.max(2), true);
         self.add_plain_clients();
     }
 
     /// Spreads the slots over `groups` groups from the start, and adds non-cluster Redis clients.
     pub(super) fn spread_over_groups(&mut self, groups: u32) {
-        (self.shape.groups, self.shape.gathers_slots) = (groups, false);
+        (self.spec.groups, self.spec.gathers_slots) = (groups, false);
         self.add_plain_clients();
     }
 
     fn add_plain_clients(&mut self) {
         let timeout = self.gateway_config.map_or(Micros::from_secs(4), |it| it.timeout);
         (self.gateway_config, self.upgrade_after) =
-            (Some(GatewayConfig { forwards: true, timeout }), None);
-        self.shape.limits.work_max = self.shape.limits.work_max.max(COLLECTIONS_WORK_LIMIT);
+            (Some(GatewayConfig { forwards_commands: true, timeout }), None);
+        self.spec.limits.work_max = self.spec.limits.work_max.max(COLLECTIONS_WORK_LIMIT);
         self.fault_time = Micros::from_secs(15);
-        self.redis_load =
+        self.redis_workload =
             self.workload.for_redis(2, 2 * self.fault_time.0 / PIPELINE_PAUSES_PER_RUN);
     }
 
     /// Adds spare nodes, and enough time for many automatic steps.
     pub(super) fn make_supervised(&mut self) {
-        self.shape.cores = self.shape.cores.iter().copied().cycle().take(6).collect();
-        (self.shape.groups, self.fault_time) = (self.shape.groups.max(2), Micros::from_secs(60));
+        self.spec.cores = self.spec.cores.iter().copied().cycle().take(6).collect();
+        (self.spec.groups, self.fault_time) = (self.spec.groups.max(2), Micros::from_secs(60));
     }
 
     /// Makes the run long and large enough for `changes` shard map changes.
     pub(super) fn extend_for_map_changes(&mut self, changes: u64) {
-        self.shape.groups = self.shape.groups.max(2);
+        self.spec.groups = self.spec.groups.max(2);
         self.fault_time = Micros(changes * MAP_CHANGE_TIME_MAX.0);
         let expected = changes * MAP_CHANGE_TIME.0;
         self.workload.pause_us =
             expected * self.workload.clients as u64 / (COMMANDS_PER_RUN.end + 3 * changes);
-        self.redis_load.pause_us =
-            expected * self.redis_load.clients as u64 / (PIPELINE_PAUSES_PER_RUN + changes);
+        self.redis_workload.pause_us =
+            expected * self.redis_workload.clients as u64 / (PIPELINE_PAUSES_PER_RUN + changes);
     }
 }
 
-fn random_shape(random: &mut fastrand::Rng) -> Spec {
+fn random_spec(random: &mut fastrand::Rng) -> Spec {
     let nodes = if random.u32(0..4) == 0 { 5 } else { 3 };
     let groups = random.u32(1..=4);
     let election_timeout = Micros::from_millis(random.u64(3..=10) * 100);
-    let mut shape = Spec::small(nodes, groups);
+    let mut spec = Spec::small(nodes, groups);
     let cores_max = [1, 1, 2, 3][random.usize(0..4)];
-    shape.cores = (0..nodes).map(|_| random.u16(1..=cores_max)).collect();
-    shape.election_timeout = election_timeout;
-    shape.heartbeat_interval = Micros(election_timeout.0 / 10);
-    shape.lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
-    shape.live_segments_max = random.usize(2..6);
-    shape.entries_memory_max = 16 << (10 + random.u32(0..6));
-    shape.lossy_links = random.u32(0..4) == 0;
-    shape.chunk_bytes = 64 << random.u32(0..13);
-    shape
+    spec.cores = (0..nodes).map(|_| random.u16(1..=cores_max)).collect();
+    spec.election_timeout = election_timeout;
+    spec.heartbeat_interval = Micros(election_timeout.0 / 10);
+    spec.lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
+    spec.live_segments_max = random.usize(2..6);
+    spec.entries_memory_max = 16 << (10 + random.u32(0..6));
+    spec.lossy_links = random.u32(0..4) == 0;
+    spec.chunk_bytes = 64 << random.u32(0..13);
+    spec
 }
 
 /// Picks per-command limits that limit tests can reach but other clients do not. In half of the runs, even an ordinary
@@ -229,12 +231,12 @@ fn set_reply_max(limits: &mut Limits, bytes: usize) {
     limits.inline_reply_bytes_max = limits.inline_reply_bytes_max.min(bytes);
 }
 
-fn maybe_shrink_memory(shape: &mut Spec, random: &mut fastrand::Rng) {
+fn maybe_shrink_memory(spec: &mut Spec, random: &mut fastrand::Rng) {
     if random.u8(..LOW_MEMORY_ONE_IN) == 0 {
-        shape.memory_max = random.u64(512..768) << 10;
-        set_reply_max(&mut shape.limits, 16 << 10);
+        spec.memory_max = random.u64(512..768) << 10;
+        set_reply_max(&mut spec.limits, 16 << 10);
         // The migration chunks of a slot that fills the whole memory must fit into a log segment.
-        shape.chunk_bytes = shape.chunk_bytes.min(16 << 10);
+        spec.chunk_bytes = spec.chunk_bytes.min(16 << 10);
     }
 }
 
@@ -245,8 +247,10 @@ fn random_redis_setup(
     fault_time: Micros,
 ) -> (Workload, Option<GatewayConfig>) {
     let clients = if random.bool() { random.usize(2..=4) } else { 0 };
-    let gateways =
-        GatewayConfig { forwards: random.bool(), timeout: Micros::from_secs(random.u64(1..=4)) };
+    let gateways = GatewayConfig {
+        forwards_commands: random.bool(),
+        timeout: Micros::from_secs(random.u64(1..=4)),
+    };
     let pause_us = fault_time.0 * clients as u64 / PIPELINE_PAUSES_PER_RUN;
     (workload.for_redis(clients, pause_us), (clients > 0).then_some(gateways))
 }
@@ -276,9 +280,9 @@ fn client_options(random: &mut fastrand::Rng, election_timeout: Micros) -> Optio
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for RunPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { shape, workload, client_options, fault_time, .. } = self;
+        let Self { spec: shape, workload, client_options, fault_time, .. } = self;
         let cores: Vec<String> = shape.cores.iter().map(u16::to_string).collect();
         write!(
             f,
@@ -304,7 +308,7 @@ impl fmt::Display for Plan {
             if shape.lossy_links { ", harsh links" } else { "" },
             match self.gateway_config {
                 Some(_) if shape.gathers_slots => ", forwarded Redis clients, gathered slots",
-                Some(GatewayConfig { forwards: true, .. }) => ", forwarded Redis clients",
+                Some(GatewayConfig { forwards_commands: true, .. }) => ", forwarded Redis clients",
                 Some(_) => ", redirected Redis clients",
                 None => "",
             },
@@ -325,9 +329,9 @@ mod tests {
     #[test]
     fn plans_are_deterministic_and_differ_between_seeds() {
         let plans: BTreeSet<String> =
-            (0..50).map(|seed| Plan::from_seed(seed).to_string()).collect();
+            (0..50).map(|seed| RunPlan::from_seed(seed).to_string()).collect();
         assert_eq!(plans.len(), 50);
-        assert!((0..50).all(|seed| plans.contains(&Plan::from_seed(seed).to_string())));
+        assert!((0..50).all(|seed| plans.contains(&RunPlan::from_seed(seed).to_string())));
         let some = |word: &str| plans.iter().filter(|plan| plan.contains(word)).count();
         let clusters = ["3 nodes", "5 nodes", "no leases", "harsh", "1+1+1", "3 lanes"];
         for word in clusters.into_iter().chain(["forwarded", "redirected"]) {

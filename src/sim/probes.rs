@@ -12,7 +12,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
-use super::calls::sibling_key;
+use super::redis_calls::sibling_key;
 use super::world::World;
 
 /// The deadline of a write that must succeed: five seconds of slot downtime, and five for the client to find the slot.
@@ -152,7 +152,8 @@ impl Probe {
         }
         let (holder, owner) =
             (world.invariants.slot_owners.serving_group(slot), world.map().group_of(slot));
-        let detail = format!("{slot} is with {holder:?}, for {owner}\n{}", world.describe());
+        let detail =
+            format!("{slot} is with {holder:?}, for {owner}\n{}", world.describe_replicas());
         Err(("a slot takes no write while a fault lasts elsewhere", detail))
     }
 
@@ -196,13 +197,13 @@ impl Probe {
                 self.start_check(world)
             }
             (ProbeStep::CreateKey, Some(Reply::Simple(_))) => ProbeStep::Watch { exists: true },
-            (ProbeStep::Watch { exists }, Some(Reply::Array(signs))) => match &signs[..] {
+            (ProbeStep::Watch { exists }, Some(Reply::Array(versions))) => match &versions[..] {
                 [Reply::Bulk(version)] => ProbeStep::InterfereWithWatch {
                     exists,
                     version: version.clone(),
                     changes_key: self.random.bool(),
                 },
-                _ => return Err(self.violation("a watched key has no sign", signs)),
+                _ => return Err(self.violation("a watched key has no sign", versions)),
             },
             (ProbeStep::InterfereWithWatch { version, changes_key, .. }, _) => {
                 ProbeStep::Exec { version, key_changed: changes_key }
@@ -233,8 +234,8 @@ impl Probe {
         match self.guarantee {
             Guarantee::Availability => ProbeStep::Write { required_since: world.now() },
             Guarantee::Ttl => {
-                let life_max = if self.random.bool() { 1_500 } else { 12_000 };
-                let ttl = Micros::from_millis(self.random.u64(1..life_max));
+                let ttl_max = if self.random.bool() { 1_500 } else { 12_000 };
+                let ttl = Micros::from_millis(self.random.u64(1..ttl_max));
                 ProbeStep::Set { ttl, prior_downtime: self.slot_downtime(world) }
             }
             Guarantee::Watch if self.random.bool() => ProbeStep::CreateKey,

@@ -11,11 +11,11 @@ use sunstar_resp::Transport;
 use super::costs::SentTraffic;
 use super::environment::Environment;
 use super::event::{CoreAddress, Event, Pid};
+use super::event_loop::IoContext;
 use super::hardware::InputMeter;
 use super::inbox::InboxItem;
 use super::network::WireId;
 use super::sockets::Socket;
-use super::turn::IoContext;
 
 /// The tick intervals of a busy and of an idle process.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);
@@ -39,7 +39,7 @@ pub(super) struct Process {
     /// Whether the queues between cores are full, so that client commands cannot be forwarded.
     pub(super) core_queues_full: bool,
     pub(super) sent_traffic: SentTraffic,
-    /// See `Spec::free_disk_bytes`.
+    /// The free disk space reported to the reactors; see `Spec::free_disk_bytes`.
     pub(super) free_bytes: u64,
     /// This process has formatted its disk.
     pub(super) has_formatted: bool,
@@ -115,26 +115,26 @@ impl Process {
     }
 
     /// Adds an item to a core's inbox, and wakes the core.
-    pub(super) fn push_input(&mut self, out: &mut Environment, core: CoreId, item: InboxItem) {
+    pub(super) fn push_input(&mut self, env: &mut Environment, core: CoreId, item: InboxItem) {
         self.core(core).inbox.push(item);
-        self.wake(out, core);
+        self.wake(env, core);
     }
 
     /// Sends an item to every core: directly to core 0, and with the inter-core delay to the others.
-    pub(super) fn broadcast(&mut self, out: &mut Environment, item: impl Fn() -> InboxItem) {
+    pub(super) fn broadcast(&mut self, env: &mut Environment, item: impl Fn() -> InboxItem) {
         for core in (1..self.core_count()).map(CoreId) {
-            out.send_to_core(self.address(core), item());
+            env.send_to_core(self.address(core), item());
         }
-        self.push_input(out, CoreId(0), item());
+        self.push_input(env, CoreId(0), item());
     }
 
     /// Schedules an event-loop turn of `core`, unless one is already scheduled.
-    pub(super) fn wake(&mut self, out: &mut Environment, core: CoreId) {
+    pub(super) fn wake(&mut self, env: &mut Environment, core: CoreId) {
         let place = self.address(core);
         let own = self.core(core);
         if !std::mem::replace(&mut own.is_turn_scheduled, true) {
-            let soon = out.now + Micros(out.random.u64(1..=WAKE_MICROS_MAX));
-            out.schedule.push(soon.max(own.busy_until), Event::RunCore(place));
+            let soon = env.now + Micros(env.random.u64(1..=WAKE_MICROS_MAX));
+            env.schedule.push(soon.max(own.busy_until), Event::RunCore(place));
         }
     }
 
@@ -168,9 +168,9 @@ impl Process {
     }
 
     /// Resumes the process, and returns whether it was paused.
-    pub(super) fn resume(&mut self, out: &mut Environment) -> bool {
+    pub(super) fn resume(&mut self, env: &mut Environment) -> bool {
         if self.is_paused {
-            (0..self.core_count()).for_each(|core| self.wake(out, CoreId(core)));
+            (0..self.core_count()).for_each(|core| self.wake(env, CoreId(core)));
         }
         std::mem::take(&mut self.is_paused)
     }
@@ -229,8 +229,8 @@ impl Core {
     }
 
     pub(super) fn step(&mut self, now: Time, input: Input<'_>) {
-        if let Some(intake) = &mut self.input_meter {
-            intake.record(&input);
+        if let Some(meter) = &mut self.input_meter {
+            meter.record(&input);
         }
         self.reactor.step(now, input);
         self.has_input = true;

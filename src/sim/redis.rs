@@ -9,7 +9,7 @@
 //! | pipelined commands on one slot run in order | `order` |
 //! | with forwarding, so do those on any slots | `pipelines` |
 //! | work across groups is atomic | `bank` |
-//! | concurrent transactions' locks change no command's result | `samplers` |
+//! | concurrent transactions' locks change no command's result | `fuzzers` |
 //! | a cached value is invalidated | `cache` |
 //! | every command gets a reply | clients have no timeout, and the run waits for them |
 //! | a client that leaves loses no job, and one that half-closes loses no reply | `half_close` |
@@ -21,21 +21,21 @@ mod cache;
 mod client;
 mod collections;
 mod connection;
+mod fuzzers;
 mod half_close;
 mod observations;
 mod order;
 mod pipelines;
 mod request;
-mod samplers;
 mod scripts;
 mod sender;
 
 pub(super) use bank::Bank;
 pub(super) use client::RedisClient;
 pub(super) use collections::CollectionClients;
+pub(super) use fuzzers::Fuzzers;
 pub(super) use half_close::HalfCloseClients;
 pub(super) use observations::Observations;
 pub(super) use pipelines::PipelineChecker;
 pub(super) use request::is_refusal;
-pub(super) use samplers::Fuzzers;
 pub(super) use scripts::ScriptClient;

@@ -20,17 +20,17 @@ const REQUEST_ID_TAG: u64 = 1 << 63;
 
 /// The group memberships reported to the simulated operator who replaces nodes.
 #[derive(Debug, Default)]
-pub(super) struct Replacements {
+pub(super) struct ReportedMemberships {
     /// Each group's membership, from its response with the highest term and commit index.
     members: VecMap<GroupId, GroupMembers>,
 }
 
-impl Replacements {
-    fn record_members(&mut self, told: GroupMembers) {
-        let known = self.members.get(&told.group);
+impl ReportedMemberships {
+    fn record_members(&mut self, reported: GroupMembers) {
+        let known = self.members.get(&reported.group);
         let place = |members: &GroupMembers| (members.term, members.commit_index);
-        if known.is_none_or(|known| place(known) <= place(&told)) {
-            self.members.insert(told.group, told);
+        if known.is_none_or(|known| place(known) <= place(&reported)) {
+            self.members.insert(reported.group, reported);
         }
     }
 
@@ -100,9 +100,9 @@ impl World {
     pub(super) fn send_group_request(&mut self, group: GroupId, operation: GroupOperation) {
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect();
-        let Some(asked) = self.repairs.random.choice(running) else { return };
+        let Some(recipient) = self.repairs.random.choice(running) else { return };
         let Self { nodes, env, .. } = self;
-        let process = nodes.get_mut(&asked).and_then(|node| node.process.as_mut());
+        let process = nodes.get_mut(&recipient).and_then(|node| node.process.as_mut());
         let Some(process) = process else { return };
         let core = ShardMap::home_core(group, process.core_count());
         let ticket = REQUEST_ID_TAG | u64::from(group.0);

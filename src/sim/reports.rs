@@ -18,7 +18,11 @@ pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeS
         let reached = members.copied().filter(|it| peers.get(it).is_none_or(|peer| peer.up));
         GroupUsage {
             group: replica.group,
-            epoch: if replica.arriving + replica.leaving == 0 { replica.epoch } else { 0 },
+            epoch: if replica.arriving_slots + replica.leaving_slots == 0 {
+                replica.epoch
+            } else {
+                0
+            },
             reached: reached.collect(),
             parts: range_usages(replica.group, &ranges),
         }

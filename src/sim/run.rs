@@ -14,14 +14,14 @@
 //! election timeouts each group takes a write, every command gets an outcome, and in the end all replicas hold the
 //! same, and every slot is where the newest shard map has it.
 
-mod ending;
+mod final_checks;
 mod half_close;
 mod lasting_fault;
+mod limit_tester;
 mod memory;
 mod redis;
 mod spreading;
 mod supervision;
-mod trials;
 
 use std::collections::BTreeMap;
 
@@ -30,18 +30,18 @@ use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Options;
 use sunstar_history::Outcome;
 
+use self::limit_tester::{HASH_TAGS, LimitTester};
 use self::spreading::LoadReporter;
 use self::supervision::StateReporter;
-use self::trials::{HASH_TAGS, LimitTester};
 use super::client::{Client, Records};
 use super::faults::{Fault, FaultCounts};
-use super::lasting_fault::{FaultKind, LastingFaultInjector};
-use super::plan::Plan;
+use super::lasting_fault::{LastingFault, LastingFaultInjector};
+use super::plan::RunPlan;
 use super::redis::{
     Bank, CollectionClients, Fuzzers, HalfCloseClients, Observations, PipelineChecker, RedisClient,
     ScriptClient,
 };
-use super::verdict::{CommandCounts, Failure, Limits, Report};
+use super::run_report::{CommandCounts, Failure, Limits, Report};
 use super::workload::UNKNOWN_WRITES_MAX;
 use super::world::{ClientEvent, World};
 
@@ -55,7 +55,7 @@ pub enum RunUpdate {
 }
 
 /// Receives a run's progress updates.
-pub struct Monitor<'a> {
+pub struct RunMonitor<'a> {
     /// Whether to generate trace lines, which slows the run down.
     pub trace: bool,
     /// The callback for every update.
@@ -66,15 +66,16 @@ pub struct Monitor<'a> {
 ///
 /// # Panics
 /// If the simulated code panics. Its assertions are part of the check, so the caller should catch the panic.
-pub fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
+pub fn run(seed: u64, limits: &Limits, watch: &mut RunMonitor<'_>) -> Report {
     sunstar_lua::close_interpreters();
     if limits.lives {
-        return crate::lives::run_lifecycle(seed, limits, watch);
+        return crate::lifecycle::run_lifecycle(seed, limits, watch);
     }
-    let limits = &Limits { siege: limits.siege.map(|kind| kind.resolve(seed)), ..limits.clone() };
+    let limits =
+        &Limits { siege: limits.siege.map(|kind| kind.resolve_any(seed)), ..limits.clone() };
     let mut plan = limits
         .siege
-        .map_or_else(|| Plan::from_seed(seed), |kind| Plan::for_lasting_fault(seed, kind));
+        .map_or_else(|| RunPlan::from_seed(seed), |kind| RunPlan::for_lasting_fault(seed, kind));
     if let Some(changes) = limits.map_changes {
         plan.extend_for_map_changes(changes);
     }
@@ -88,7 +89,7 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
         plan.spread_over_groups(groups);
     }
     if limits.sparse {
-        plan.shape.disable_full_mesh();
+        plan.spec.disable_full_mesh();
     }
     let mut run = Run::new(seed, plan, limits, watch);
     let failure = run.run_phases().err();
@@ -96,9 +97,9 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
 }
 
 struct Run<'a, 'b> {
-    plan: Plan,
+    plan: RunPlan,
     limits: &'a Limits,
-    observer: &'a mut Monitor<'b>,
+    monitor: &'a mut RunMonitor<'b>,
     world: World,
     clients: VecMap<u64, Client>,
     redis_clients: VecMap<u64, RedisClient>,
@@ -145,11 +146,11 @@ const ROUND_INTERVAL: Micros = Micros::from_millis(200);
 const ELECTION_TIMEOUTS_MAX: u64 = 10;
 
 impl<'a, 'b> Run<'a, 'b> {
-    fn new(seed: u64, plan: Plan, limits: &'a Limits, observer: &'a mut Monitor<'b>) -> Self {
-        let mut world = World::new(seed, plan.shape.clone());
+    fn new(seed: u64, plan: RunPlan, limits: &'a Limits, monitor: &'a mut RunMonitor<'b>) -> Self {
+        let mut world = World::new(seed, plan.spec.clone());
         world.env.gateway_config = plan.gateway_config;
         world.env.commit_delays.ends_at = commit_delays_end(&plan, limits);
-        world.track_slots(plan.workload.keys().chain(plan.redis_load.keys()).map(Slot::of_key));
+        world.track_slots(plan.workload.keys().chain(plan.redis_workload.keys()).map(Slot::of_key));
         world.track_slots(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
@@ -157,14 +158,14 @@ impl<'a, 'b> Run<'a, 'b> {
         if limits.supervised {
             world.enable_unattended_disk_loss(&limits.without);
         }
-        if observer.trace {
+        if monitor.trace {
             world.begin_trace();
         }
         let tester_random = fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73);
         Self {
             plan,
             limits,
-            observer,
+            monitor,
             world,
             clients: VecMap::new(),
             redis_clients: VecMap::new(),
@@ -196,7 +197,7 @@ impl<'a, 'b> Run<'a, 'b> {
             Some(kind) => self.run_lasting_fault(kind)?,
             None => self.run_fault_phase()?,
         }
-        if self.limits.siege == Some(FaultKind::Loss) {
+        if self.limits.siege == Some(LastingFault::Loss) {
             self.drain_clients()?;
             return self.check_history();
         }
@@ -217,13 +218,14 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     fn run_fault_phase(&mut self) -> Result<(), Failure> {
-        let stormy = Time(self.plan.fault_time.0);
-        let faults = self.limits.faults_until.map_or(stormy, |until| Time(until.0).min(stormy));
+        let faults_end = Time(self.plan.fault_time.0);
+        let faults =
+            self.limits.faults_until.map_or(faults_end, |until| Time(until.0).min(faults_end));
         self.is_load_on = true;
         if let Some(changes) = self.limits.map_changes {
             self.world.start_map_churn(&self.limits.without);
-            let under_way = |run: &Self| run.world.map_changes() < changes;
-            self.run_while(faults, under_way)?;
+            let changes_remain = |run: &Self| run.world.map_change_count() < changes;
+            self.run_while(faults, changes_remain)?;
         } else {
             self.world.start_faults(&self.limits.without);
             self.run_until(faults)?;
@@ -233,7 +235,7 @@ impl<'a, 'b> Run<'a, 'b> {
         if self.limits.map_changes.is_some() {
             return Ok(());
         }
-        self.run_until(stormy)
+        self.run_until(faults_end)
     }
 
     fn run_until(&mut self, until: Time) -> Result<(), Failure> {
@@ -247,12 +249,12 @@ impl<'a, 'b> Run<'a, 'b> {
             let round = (self.world.now() + ROUND_INTERVAL).min(until);
             self.world.set_timer(RUN_TIMER, round);
             while self.world.now() < round {
-                let happened = self.world.step();
-                if self.observer.trace {
-                    self.notify_observer();
+                let event = self.world.step();
+                if self.monitor.trace {
+                    self.notify_monitor();
                 }
-                if let Some(happened) = happened {
-                    self.handle_event(&happened)?;
+                if let Some(event) = event {
+                    self.handle_event(&event)?;
                 }
                 if let Some(injector) = &mut self.lasting_fault {
                     injector.poll(&mut self.world);
@@ -264,18 +266,18 @@ impl<'a, 'b> Run<'a, 'b> {
             self.maintain_clients()?;
             self.drive_trials()?;
             self.check_memory_bound()?;
-            self.notify_observer();
+            self.notify_monitor();
         }
         Ok(())
     }
 
-    fn handle_event(&mut self, happened: &ClientEvent) -> Result<(), Failure> {
+    fn handle_event(&mut self, event: &ClientEvent) -> Result<(), Failure> {
         let now = self.world.now();
-        let number = happened.client();
+        let number = event.client();
         let Some(client) = self.clients.get_mut(&number) else {
-            return self.handle_redis(number, happened);
+            return self.handle_redis(number, event);
         };
-        client.handle(happened, now);
+        client.handle(event, now);
         if client.has_ended(now) {
             self.end_client(number);
             return Ok(());
@@ -285,8 +287,8 @@ impl<'a, 'b> Run<'a, 'b> {
 
     fn poll_client(&mut self, number: u64) -> Result<(), Failure> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
-        let habits = self.is_load_on.then_some(&self.plan.workload);
-        client.run_due_work(habits, &mut self.world, &mut self.records)?;
+        let workload = self.is_load_on.then_some(&self.plan.workload);
+        client.run_due_work(workload, &mut self.world, &mut self.records)?;
         self.collect_native_trials(number)
     }
 
@@ -327,7 +329,7 @@ impl<'a, 'b> Run<'a, 'b> {
             *count += 1;
             if *count == UNKNOWN_WRITES_MAX {
                 self.plan.workload.rotate_key(&record.key);
-                self.plan.redis_load.rotate_key(&record.key);
+                self.plan.redis_workload.rotate_key(&record.key);
             }
         }
         self.records_counted = self.records.len();
@@ -363,7 +365,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let addresses = self.world.addresses();
         let random = self.random.fork();
         let mut client = Client::new(number, &addresses, options, random, ends_at);
-        if self.plan.shape.limits.inline_reply_bytes_max < self.plan.shape.limits.reply_max
+        if self.plan.spec.limits.inline_reply_bytes_max < self.plan.spec.limits.reply_max
             && number.is_multiple_of(2)
             && self.all_groups_roll_back()
         {
@@ -385,14 +387,14 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     fn election_timeouts(&self, count: u64) -> Micros {
-        Micros(count * self.plan.shape.election_timeout.0)
+        Micros(count * self.plan.spec.election_timeout.0)
     }
 
-    /// Sends the current time and the new trace lines to the observer.
-    fn notify_observer(&mut self) {
-        (self.observer.on_update)(RunUpdate::Elapsed(Micros(self.world.now().0)));
+    /// Sends the current time and the new trace lines to the run's monitor.
+    fn notify_monitor(&mut self) {
+        (self.monitor.on_update)(RunUpdate::Elapsed(Micros(self.world.now().0)));
         for line in self.world.take_trace() {
-            (self.observer.on_update)(RunUpdate::TraceLine(line));
+            (self.monitor.on_update)(RunUpdate::TraceLine(line));
         }
     }
 
@@ -402,7 +404,7 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     fn report(mut self, seed: u64, failure: Option<Failure>) -> Report {
-        self.notify_observer();
+        self.notify_monitor();
         let mut commands = CommandCounts::default();
         for record in &self.records {
             match record.outcome {
@@ -418,7 +420,7 @@ impl<'a, 'b> Run<'a, 'b> {
             simulated: Micros(self.world.now().0),
             stormy: Micros(self.faults_stopped_at.0),
             faults: counts_by_name(&self.world.fault_totals()),
-            map_changes: self.world.map_changes(),
+            map_changes: self.world.map_change_count(),
             slots_moved: self.world.slots_moved(),
             commands,
             redis: events.map(|(&kind, &count)| (kind.to_owned(), count)).collect(),
@@ -429,15 +431,15 @@ impl<'a, 'b> Run<'a, 'b> {
 }
 
 /// Returns the non-zero fault counts by name.
-fn counts_by_name(tally: &FaultCounts) -> BTreeMap<String, u64> {
-    let happened = tally.iter().filter(|&(_, count)| count > 0);
-    happened.map(|(fault, count)| (fault.name().to_owned(), count)).collect()
+fn counts_by_name(counts: &FaultCounts) -> BTreeMap<String, u64> {
+    let nonzero = counts.iter().filter(|&(_, count)| count > 0);
+    nonzero.map(|(fault, count)| (fault.name().to_owned(), count)).collect()
 }
 
 /// Returns when injected commit delays end; 0 in lasting-fault and map-churn runs, or without one-way partitions.
-fn commit_delays_end(plan: &Plan, limits: &Limits) -> Time {
-    let is_storm = limits.siege.is_none() && limits.map_changes.is_none();
-    if !is_storm || limits.without.contains(Fault::OneWayCut.name()) {
+fn commit_delays_end(plan: &RunPlan, limits: &Limits) -> Time {
+    let has_random_faults = limits.siege.is_none() && limits.map_changes.is_none();
+    if !has_random_faults || limits.without.contains(Fault::OneWayCut.name()) {
         return Time(0);
     }
     Time(limits.faults_until.map_or(plan.fault_time, |until| until.min(plan.fault_time)).0)
@@ -445,14 +447,14 @@ fn commit_delays_end(plan: &Plan, limits: &Limits) -> Time {
 
 /// Whether the run of `seed` has cross-group transactions from its start, as about one in seven does.
 pub fn has_cross_group_txns(seed: u64) -> bool {
-    let Plan { gateway_config, shape, upgrade_after, .. } = Plan::from_seed(seed);
-    gateway_config.is_some_and(|it| it.forwards)
-        && shape.groups > 1
-        && !shape.gathers_slots
+    let RunPlan { gateway_config, spec, upgrade_after, .. } = RunPlan::from_seed(seed);
+    gateway_config.is_some_and(|it| it.forwards_commands)
+        && spec.groups > 1
+        && !spec.gathers_slots
         && upgrade_after.is_none()
 }
 
 /// Whether the run of `seed` has Redis clients.
 pub fn has_gateways(seed: u64) -> bool {
-    Plan::from_seed(seed).gateway_config.is_some()
+    RunPlan::from_seed(seed).gateway_config.is_some()
 }

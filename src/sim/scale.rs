@@ -10,12 +10,12 @@ use sunstar_placement::{NodeState, Overrides};
 use sunstar_reactor::{MasterRequest, PlacementOperation};
 
 use self::load::LoadGenerator;
+use crate::cluster_spec::Spec;
 use crate::faults::Fault;
 use crate::gateway::GatewayConfig;
 use crate::hardware::Hardware;
 use crate::node::Membership;
 use crate::reports;
-use crate::shape::Spec;
 use crate::world::World;
 
 /// How often the clients begin commands.
@@ -82,10 +82,10 @@ impl Spec {
 
 impl ScaleRun {
     /// Starts a cluster, and writes `keys` keys with values of `value_bytes`.
-    pub fn new(seed: u64, shape: Spec, keys: u64, value_bytes: usize) -> Self {
-        let mut world = World::new(seed, shape);
+    pub fn new(seed: u64, spec: Spec, keys: u64, value_bytes: usize) -> Self {
+        let mut world = World::new(seed, spec);
         world.env.gateway_config =
-            Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(4) });
+            Some(GatewayConfig { forwards_commands: true, timeout: Micros::from_secs(4) });
         let load = LoadGenerator::new(&world, seed, keys, value_bytes);
         let mut scale = Self { world, load, next_report_at: Time(0) };
         scale.run_phase("the first start", |it| {
@@ -117,7 +117,7 @@ impl ScaleRun {
 
     /// Adds a node, and runs until it has its share of the replicas.
     pub fn add_node(&mut self) -> PhaseCosts {
-        let operation = self.world.add_machine(self.world.shape.cores[0]);
+        let operation = self.world.add_machine(self.world.spec.cores[0]);
         self.world.edit_map(Fault::AddNode, operation);
         self.run_phase("a join", |it| it.world.admin_tasks_done() && it.world.is_caught_up())
     }
@@ -173,8 +173,8 @@ impl ScaleRun {
         self.load.begin_round(&mut self.world);
         self.world.set_timer(ROUND_TIMER, end);
         while self.world.now() < end {
-            if let Some(happened) = self.world.step() {
-                self.load.handle(happened, &mut self.world);
+            if let Some(event) = self.world.step() {
+                self.load.handle(event, &mut self.world);
             }
         }
         if self.next_report_at <= end {
@@ -193,10 +193,10 @@ impl ScaleRun {
         let mut costs = PhaseCosts { failed_commands, latency_max, ..PhaseCosts::default() };
         for process in self.world.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
             let mut messages = 0;
-            for intake in process.input_meters() {
-                messages += std::mem::take(&mut intake.messages);
-                costs.traffic += std::mem::take(&mut intake.bytes);
-                costs.snapshot_transfers += std::mem::take(&mut intake.snapshots).len();
+            for meter in process.input_meters() {
+                messages += std::mem::take(&mut meter.messages);
+                costs.traffic += std::mem::take(&mut meter.bytes);
+                costs.snapshot_transfers += std::mem::take(&mut meter.snapshots).len();
             }
             costs.messages = costs.messages.max(messages);
             costs.sockets = costs.sockets.max(process.sockets.len());

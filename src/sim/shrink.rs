@@ -9,7 +9,7 @@
 
 use sunstar_base::Micros;
 
-use super::verdict::{Limits, Report};
+use super::run_report::{Limits, Report};
 
 /// The smallest failing run that was found.
 #[derive(Clone, Debug)]
@@ -72,18 +72,18 @@ impl Shrinker<'_> {
 
     /// Bisects the time at which fault injection stops.
     fn stop_faults_earlier(&mut self) {
-        let mut calm = Micros(0);
+        let mut passing = Micros(0);
         let known = self.smallest_run.limits.faults_until;
-        let mut stormy = known.unwrap_or(self.smallest_run.report.stormy);
-        while stormy.0 > calm.0 + BISECT_RESOLUTION.0
+        let mut failing = known.unwrap_or(self.smallest_run.report.stormy);
+        while failing.0 > passing.0 + BISECT_RESOLUTION.0
             && self.smallest_run.attempts < self.attempts_max
         {
-            let middle = Micros(calm.0 + (stormy.0 - calm.0) / 2);
+            let middle = Micros(passing.0 + (failing.0 - passing.0) / 2);
             let limits = Limits { faults_until: Some(middle), ..self.smallest_run.limits.clone() };
             if self.fails_within(limits) {
-                stormy = middle;
+                failing = middle;
             } else {
-                calm = middle;
+                passing = middle;
             }
         }
     }
@@ -103,9 +103,9 @@ impl Shrinker<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Failure;
+    use crate::run_report::Failure;
 
-    /// Fakes a run that fails if cuts and crashes both continue for at least three seconds.
+    /// Fakes a run that fails if network partitions and crashes both continue for at least three seconds.
     fn fake_run(limits: &Limits) -> Report {
         let until = limits.faults_until.unwrap_or(Micros::from_secs(8)).min(Micros::from_secs(8));
         let happens = |kind: &&str| !limits.without.contains(*kind);

@@ -6,15 +6,15 @@ use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId, PeerCore};
 use sunstar_peering::{Ending, InboundLink, check_batch, check_request};
 use sunstar_reactor::Input;
-use sunstar_wire::frame::{Frame, Scanned, scan_frame};
+use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
 
 use super::environment::{Environment, socket_id};
+use super::event_loop::IoContext;
 use super::gateway::PLACEHOLDER_ADDRESS;
 use super::inbox::InboxItem;
 use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
 use super::process::Process;
-use super::turn::IoContext;
 
 /// One end of a connection.
 #[derive(Debug)]
@@ -50,32 +50,32 @@ impl Socket {
 
 impl Process {
     /// The kernel accepts a connection, even while the process is paused.
-    pub(super) fn accept(&mut self, out: &mut Environment, wire: WireId, port: Port) {
-        let any = CoreId(out.random.u16(0..self.core_count()));
+    pub(super) fn accept(&mut self, env: &mut Environment, wire: WireId, port: Port) {
+        let any = CoreId(env.random.u16(0..self.core_count()));
         let (core, role) = match port {
             Port::Client => (any, Role::Greeting),
             Port::Redis => (any, Role::Redis),
             Port::Peer => (CoreId(0), Role::Peering),
         };
         self.sockets.insert(wire, Socket::new(Side::Callee, role, None));
-        self.send(out, wire, Packet::Accepted);
-        self.push_input(out, core, InboxItem::Socket(wire));
+        self.send(env, wire, Packet::Accepted);
+        self.push_input(env, core, InboxItem::Socket(wire));
     }
 
     pub(super) fn dial(
         &mut self,
-        out: &mut Environment,
+        env: &mut Environment,
         core: CoreId,
         address: &str,
         role: Role,
     ) -> WireId {
-        let wire = out.open(self.node, address);
+        let wire = env.open(self.node, address);
         self.sockets.insert(wire, Socket::new(Side::Caller, role, Some(core)));
         wire
     }
 
     /// Buffers an incoming packet in its socket, as the kernel would. Returns whether the socket is open.
-    pub(super) fn receive(&mut self, out: &mut Environment, wire: WireId, packet: &Packet) -> bool {
+    pub(super) fn receive(&mut self, env: &mut Environment, wire: WireId, packet: &Packet) -> bool {
         let Some(socket) = self.sockets.get_mut(&wire) else { return false };
         match packet {
             Packet::Connect(_) | Packet::Accepted => return true,
@@ -84,7 +84,7 @@ impl Process {
             Packet::Bytes(bytes) | Packet::Batch(bytes) => socket.input.extend_from_slice(bytes),
         }
         if let Some(core) = socket.core {
-            self.push_input(out, core, InboxItem::Readable(wire));
+            self.push_input(env, core, InboxItem::Readable(wire));
         }
         true
     }
@@ -173,7 +173,7 @@ impl Process {
             Role::LinkIn(_) => PEER_FRAME_BODY_MAX,
         };
         let scanned = scan_frame(bytes, body_max).map_err(|_| Ending::UnexpectedFrame)?;
-        let Scanned::Frame(frame) = scanned else { return Ok(0) };
+        let FrameScan::Frame(frame) = scanned else { return Ok(0) };
         match role {
             Role::Redis | Role::Forward(_) => unreachable!("handled above"),
             Role::Greeting => self.handle_handshake(core, io, wire, &frame)?,
@@ -207,7 +207,7 @@ impl Process {
         frame: &Frame<'_>,
     ) -> Result<(), Ending> {
         let peering = &self.core(core).peering;
-        let home = peering.greet_client(frame);
+        let home = peering.handle_client_hello(frame);
         if let Err(Ending::Refused(refusal)) = &home {
             let reply = peering.client_reply(core, Some(refusal.clone()));
             self.send_bytes(io.env, wire, &reply);
@@ -216,10 +216,10 @@ impl Process {
         Ok(())
     }
 
-    fn hand_over_socket(&mut self, out: &mut Environment, wire: WireId, to: CoreId, role: Role) {
+    fn hand_over_socket(&mut self, env: &mut Environment, wire: WireId, to: CoreId, role: Role) {
         let socket = self.sockets.get_mut(&wire).expect("it was just admitted");
         (socket.core, socket.role) = (None, role);
-        out.send_to_core(self.address(to), InboxItem::Socket(wire));
+        env.send_to_core(self.address(to), InboxItem::Socket(wire));
     }
 
     /// Closes the clients that did not finish their handshake in time.
@@ -248,9 +248,9 @@ impl Process {
     }
 
     /// Closes a socket without notifying the component that used it.
-    pub(super) fn drop_socket(&mut self, out: &mut Environment, wire: WireId) -> Option<Role> {
+    pub(super) fn drop_socket(&mut self, env: &mut Environment, wire: WireId) -> Option<Role> {
         let socket = self.sockets.remove(&wire)?;
-        out.close(wire, socket.side);
+        env.close(wire, socket.side);
         Some(socket.role)
     }
 
@@ -263,15 +263,15 @@ impl Process {
         self.sockets.iter().map(|(&wire, socket)| (wire, socket.side)).collect()
     }
 
-    pub(super) fn send(&self, out: &mut Environment, wire: WireId, packet: Packet) {
+    pub(super) fn send(&self, env: &mut Environment, wire: WireId, packet: Packet) {
         if let Some(socket) = self.sockets.get(&wire) {
-            out.send(wire, socket.side, packet);
+            env.send(wire, socket.side, packet);
         }
     }
 
-    pub(super) fn send_bytes(&self, out: &mut Environment, wire: WireId, bytes: &[u8]) {
+    pub(super) fn send_bytes(&self, env: &mut Environment, wire: WireId, bytes: &[u8]) {
         if let Some(socket) = self.sockets.get(&wire) {
-            out.send_bytes(wire, socket.side, bytes);
+            env.send_bytes(wire, socket.side, bytes);
         }
     }
 }

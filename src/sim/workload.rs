@@ -204,27 +204,27 @@ impl CommandGenerator {
     }
 
     /// Generates the next command with its key, or several that form an atomic batch.
-    pub(super) fn generate(&mut self, habits: &Workload) -> Vec<(Vec<u8>, Operation)> {
-        let hot = self.random.u32(0..100) < habits.hot_key_percent;
-        let among = if hot { HOT_KEY_COUNT.min(habits.keys.len()) } else { habits.keys.len() };
-        let Key { name, kind } = &habits.keys[self.random.usize(0..among)];
-        if self.random.u32(0..100) < habits.batch_percent {
-            let batch = self.generate_batch(Slot::of_key(name), habits);
+    pub(super) fn generate(&mut self, workload: &Workload) -> Vec<(Vec<u8>, Operation)> {
+        let hot = self.random.u32(0..100) < workload.hot_key_percent;
+        let among = if hot { HOT_KEY_COUNT.min(workload.keys.len()) } else { workload.keys.len() };
+        let Key { name, kind } = &workload.keys[self.random.usize(0..among)];
+        if self.random.u32(0..100) < workload.batch_percent {
+            let batch = self.generate_batch(Slot::of_key(name), workload);
             if batch.len() > 1 {
                 return batch;
             }
         }
-        let operation = if self.random.u32(0..100) < habits.read_percent {
+        let operation = if self.random.u32(0..100) < workload.read_percent {
             Operation::Get
         } else {
-            self.random_write(name, *kind, habits.value_bytes_max)
+            self.random_write(name, *kind, workload.value_bytes_max)
         };
         vec![(name.clone(), operation)]
     }
 
     /// Generates an atomic batch of writes to keys of `slot`, sometimes conditional on one key's value.
-    fn generate_batch(&mut self, slot: Slot, habits: &Workload) -> Vec<(Vec<u8>, Operation)> {
-        let ours = habits.keys.iter().filter(|key| Slot::of_key(&key.name) == slot);
+    fn generate_batch(&mut self, slot: Slot, workload: &Workload) -> Vec<(Vec<u8>, Operation)> {
+        let ours = workload.keys.iter().filter(|key| Slot::of_key(&key.name) == slot);
         let mut keys: Vec<&Key> = ours.collect();
         self.random.shuffle(&mut keys);
         keys.truncate(BATCH_KEYS_MAX);
@@ -233,7 +233,7 @@ impl CommandGenerator {
         token.extend_from_slice(BATCH_TOKEN_SUFFIX);
         let mut commands = Vec::new();
         for Key { name, kind } in keys.iter().copied() {
-            let operation = match self.random_write(name, *kind, habits.value_bytes_max) {
+            let operation = match self.random_write(name, *kind, workload.value_bytes_max) {
                 Operation::Get => continue,
                 Operation::Append { .. } if *kind == KeyKind::List => {
                     Operation::Append { value: token.clone() }
@@ -253,8 +253,8 @@ impl CommandGenerator {
     }
 
     /// Samples the pause before the next command, in µs.
-    pub(super) fn pause_us(&mut self, habits: &Workload) -> u64 {
-        self.random.u64(0..=2 * habits.pause_us)
+    pub(super) fn pause_us(&mut self, workload: &Workload) -> u64 {
+        self.random.u64(0..=2 * workload.pause_us)
     }
 
     /// Updates the known values and lengths from a command's reply.
@@ -373,17 +373,17 @@ mod tests {
         for seed in 0..50 {
             let mut random = fastrand::Rng::with_seed(seed);
             let map = initial_map(4);
-            let habits = Workload::random(&mut random, &map);
+            let workload = Workload::random(&mut random, &map);
             let owners: BTreeSet<GroupId> =
-                habits.keys().map(|key| map.group_of(Slot::of_key(key))).collect();
+                workload.keys().map(|key| map.group_of(Slot::of_key(key))).collect();
             assert_eq!(owners.len(), 4, "seed {seed}");
             let mut chooser = CommandGenerator::new(1, random.fork());
             for _ in 0..200 {
-                let commands = chooser.generate(&habits);
+                let commands = chooser.generate(&workload);
                 let slot = Slot::of_key(&commands[0].0);
                 for (key, operation) in &commands {
                     assert_eq!(Slot::of_key(key), slot, "seed {seed}");
-                    assert!(habits.keys().any(|known| known == key), "seed {seed}");
+                    assert!(workload.keys().any(|known| known == key), "seed {seed}");
                     let text = format!("{operation:?}");
                     seen.insert(text.split([' ', '(']).next().expect("a name").to_owned());
                 }
@@ -397,19 +397,19 @@ mod tests {
 
     #[test]
     fn a_rotated_key_stays_in_its_slot() {
-        let mut habits = Workload::random(&mut fastrand::Rng::with_seed(7), &initial_map(4));
-        let before: Vec<Vec<u8>> = habits.keys().map(<[u8]>::to_vec).collect();
+        let mut workload = Workload::random(&mut fastrand::Rng::with_seed(7), &initial_map(4));
+        let before: Vec<Vec<u8>> = workload.keys().map(<[u8]>::to_vec).collect();
         for _ in 0..2 {
-            let names: Vec<Vec<u8>> = habits.keys.iter().map(|key| key.name.clone()).collect();
+            let names: Vec<Vec<u8>> = workload.keys.iter().map(|key| key.name.clone()).collect();
             for name in &names {
-                habits.rotate_key(name);
+                workload.rotate_key(name);
             }
         }
-        habits.rotate_key(b"nobody's");
-        let after: BTreeSet<&[u8]> = habits.keys().collect();
+        workload.rotate_key(b"nobody's");
+        let after: BTreeSet<&[u8]> = workload.keys().collect();
         assert_eq!(after.len(), 3 * before.len(), "{after:?}");
         assert!(before.iter().all(|name| after.contains(name.as_slice())), "still read in the end");
-        for (key, name) in habits.keys.iter().zip(&before) {
+        for (key, name) in workload.keys.iter().zip(&before) {
             assert_eq!(Slot::of_key(&key.name), Slot::of_key(name), "{name:?}");
         }
     }
@@ -417,12 +417,12 @@ mod tests {
     #[test]
     fn no_value_is_written_twice() {
         let mut random = fastrand::Rng::with_seed(7);
-        let habits = Workload::random(&mut random, &initial_map(1));
+        let workload = Workload::random(&mut random, &initial_map(1));
         let mut written = BTreeSet::new();
         for client in 1..4 {
             let mut chooser = CommandGenerator::new(client, random.fork());
             for _ in 0..500 {
-                for (key, operation) in chooser.generate(&habits) {
+                for (key, operation) in chooser.generate(&workload) {
                     if let Operation::Append { value } = operation {
                         assert!(written.insert((key, value.clone())), "{value:?}");
                     }

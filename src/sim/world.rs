@@ -15,9 +15,11 @@ use sunstar_reactor::{Input, Reactor};
 
 use super::client::client_of;
 use super::clock::NodeClock;
+use super::cluster_spec::Spec;
 use super::disk_damage::DiskRepairs;
 use super::environment::{Environment, flip_bit};
 use super::event::Event;
+use super::event_loop::TurnOutcome;
 use super::fault_mix::FaultMix;
 use super::faults::{Fault, FaultCounts};
 use super::inbox::InboxItem;
@@ -28,13 +30,11 @@ use super::network::{CLIENT_HOST, Delivery, Network, Side, WireId};
 use super::node::{CLUSTER_ID, Membership, Node};
 use super::packet::Packet;
 use super::process::Process;
-use super::shape::Spec;
-use super::turn::TurnOutcome;
 
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]
 pub struct World {
-    pub(super) shape: Spec,
+    pub(super) spec: Spec,
     pub(super) env: Environment,
     pub(super) nodes: VecMap<NodeId, Node>,
     /// Maps the clients' connection IDs to the network's.
@@ -104,14 +104,14 @@ impl ClientEvent {
 
 impl World {
     /// Creates a cluster that is about to start for the first time. All of its randomness derives from `seed`.
-    pub fn new(seed: u64, shape: Spec) -> Self {
+    pub fn new(seed: u64, spec: Spec) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let map = Rc::new(shape.map());
-        let network = Network::new(shape.network, shape.lossy_links, random.fork());
+        let map = Rc::new(spec.map());
+        let network = Network::new(spec.network, spec.lossy_links, random.fork());
         let mesh_delay = Micros(random.u64(1..20));
         let mut env = Environment::new(network, mesh_delay, random.fork(), map.clone());
         let mut nodes = VecMap::new();
-        for (info, &smp) in map.nodes.iter().zip(&shape.cores) {
+        for (info, &smp) in map.nodes.iter().zip(&spec.cores) {
             let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
             let node = Node::new(info.id, smp, ShardMap::clone(&map), clock, &mut random);
             nodes.insert(info.id, node);
@@ -126,10 +126,10 @@ impl World {
             invariants: Invariants::default(),
             cluster_invariants: VecMap::new(),
             fault_counts: FaultCounts::default(),
-            fault_mix: FaultMix::new(&shape, random.fork()),
+            fault_mix: FaultMix::new(&spec, random.fork()),
             repairs: DiskRepairs::new(random.fork()),
             map_admin: MapAdmin::new(random.fork()),
-            shape,
+            spec,
             fault_targets: FaultTargets::default(),
         }
     }
@@ -179,23 +179,23 @@ impl World {
     /// Sends bytes on a connection, possibly with an injected bit flip. Does nothing if the connection is closed.
     pub fn send(&mut self, connection: ConnectionId, bytes: &[u8]) {
         if bytes.is_empty() || !std::mem::take(&mut self.env.corrupt_next_send) {
-            return self.send_intact(connection, bytes);
+            return self.send_uncorrupted(connection, bytes);
         }
         let mut bytes = bytes.to_vec();
         flip_bit(&mut bytes, self.fault_mix.rng_for(Fault::FlippedBit));
         self.fault_counts.increment(Fault::FlippedBit);
-        self.send_intact(connection, &bytes);
+        self.send_uncorrupted(connection, &bytes);
     }
 
     /// Sends bytes without bit flips, for a protocol without checksums, where damage would form a different command.
-    pub(super) fn send_intact(&mut self, connection: ConnectionId, bytes: &[u8]) {
+    pub(super) fn send_uncorrupted(&mut self, connection: ConnectionId, bytes: &[u8]) {
         if let Some(&wire) = self.wire_ids.get(&connection) {
             self.env.send_bytes(wire, Side::Caller, bytes);
         }
     }
 
     /// Half-closes a connection. Incoming data is still delivered.
-    pub(super) fn close_sending(&mut self, connection: ConnectionId) {
+    pub(super) fn half_close(&mut self, connection: ConnectionId) {
         if let Some(&wire) = self.wire_ids.get(&connection) {
             self.env.send(wire, Side::Caller, Packet::Closed);
         }
@@ -270,22 +270,22 @@ impl World {
         match event {
             Event::RunCore(place) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                let turned = node.run_core(&mut self.env, place.process_id, place.core);
-                if turned != TurnOutcome::Idle {
+                let outcome = node.run_core(&mut self.env, place.process_id, place.core);
+                if outcome != TurnOutcome::Idle {
                     let invariants = match node.identity.cluster {
                         CLUSTER_ID => &mut self.invariants,
                         cluster => self.cluster_invariants.entry(cluster).or_default(),
                     };
                     invariants.observe(&mut self.env, node, place.core);
                 }
-                if turned == TurnOutcome::Crashed {
+                if outcome == TurnOutcome::Crashed {
                     node.kill(&mut self.env);
                     self.on_process_death(place.node, Fault::Crash);
                 }
             }
-            Event::CoreMessage(place, letter) => {
+            Event::CoreMessage(place, item) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                node.deliver_to_core(&mut self.env, place.process_id, place.core, *letter);
+                node.deliver_to_core(&mut self.env, place.process_id, place.core, *item);
             }
             Event::Tick { node, process_id } => {
                 self.nodes.get_mut(&node).expect("a node's tick").tick(&mut self.env, process_id);
@@ -310,10 +310,12 @@ impl World {
                     self.finish_shutdown(node);
                 }
             }
-            Event::CutLinks(ways) if self.fault_mix.is_active => self.cut_links(Fault::Flap, &ways),
+            Event::CutLinks(routes) if self.fault_mix.is_active => {
+                self.cut_links(Fault::Flap, &routes)
+            }
             Event::CutLinks(_) => {}
             Event::InjectFault(fault) => self.inject_fault(fault),
-            Event::EndFault(relief) => self.end_fault(relief),
+            Event::EndFault(fault_end) => self.end_fault(fault_end),
             Event::Upgrade => self.upgrade(),
             Event::CheckRepairs => self.check_repairs(),
             Event::PollMapAdmin => self.on_map_admin_timer(),
@@ -340,7 +342,7 @@ impl World {
     fn start_node(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("a node that is to start");
         if node.process.is_none() && node.membership == Membership::Member {
-            let started = node.start(&mut self.env, &self.shape);
+            let started = node.start(&mut self.env, &self.spec);
             if let Err(failure) = started {
                 self.on_start_failure(id, &failure);
             }

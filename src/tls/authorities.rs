@@ -20,15 +20,15 @@ use webpki::VerifiedPath;
 
 use crate::certificate::Certificate;
 use crate::error::is_wrong_purpose;
+use crate::key_usage::Purpose;
 use crate::leaf::Leaf;
 use crate::names::canonical_name;
 use crate::path;
-use crate::powers::Purpose;
 
 /// Limits the search for one certificate's issuer chains, in case all CAs in a file sign each other.
 const CHAIN_SEARCH_STEPS_MAX: usize = 256;
 
-/// The certificates of CA files, or of the system.
+/// The trusted certificates, from CA files or from the system's trust store.
 #[derive(Debug)]
 pub(crate) struct Authorities {
     pub(crate) trusted: Vec<TrustedCert>,
@@ -73,8 +73,8 @@ impl Authorities {
         let all: Vec<_> = trusted.iter().map(TrustedCert::certificate).collect();
         let issuers = issuers_among(&all);
         let found: Vec<_> = (0..all.len()).map(|it| find_chains(it, &all, &issuers)).collect();
-        for (one, lineages) in trusted.iter_mut().zip(found) {
-            one.issuer_chains = lineages;
+        for (cert, chains) in trusted.iter_mut().zip(found) {
+            cert.issuer_chains = chains;
         }
         Self { trusted }
     }
@@ -96,8 +96,8 @@ impl Authorities {
             let end = anchors.iter().position(|it| std::ptr::eq(it, found.anchor()));
             let end = ends[end.expect("one of the anchors")];
             let sent: Vec<_> = found.intermediate_certificates().map(webpki::Cert::der).collect();
-            let judged = self.validate_path(leaf, &sent, end, purpose, now);
-            judged.map(|it| until.set(it)).map_err(|error| {
+            let result = self.validate_path(leaf, &sent, end, purpose, now);
+            result.map(|it| until.set(it)).map_err(|error| {
                 refusals.borrow_mut().push(error);
                 webpki::Error::UnknownIssuer
             })
@@ -112,7 +112,8 @@ impl Authorities {
     /// that would bypass the constraints.
     pub(crate) fn find_pinned(&self, leaf: &Leaf<'_>) -> Option<&TrustedCert> {
         self.find(leaf).filter(|own| {
-            let is_bound = self.issuer_chains(own).flatten().any(|it| it.constraints().is_some());
+            let is_bound =
+                self.issuer_chains(own).flatten().any(|it| it.name_constraints().is_some());
             !(own.is_authority && is_bound) && own.anchor.name_constraints.is_none()
         })
     }
@@ -132,8 +133,8 @@ impl Authorities {
         }
         let repeated = usize::from(sent.is_empty() && *end.der == *leaf.der);
         let mut refusals = Vec::new();
-        for lineage in self.issuer_chains(end) {
-            match path::validate_chain(&[&start, &lineage[repeated..]].concat(), purpose, now) {
+        for chain in self.issuer_chains(end) {
+            match path::validate_chain(&[&start, &chain[repeated..]].concat(), purpose, now) {
                 Ok(until) => return Ok(until),
                 Err(error) => refusals.push(error),
             }
@@ -143,9 +144,9 @@ impl Authorities {
 
     pub(crate) fn issuer_chains(
         &self,
-        of: &TrustedCert,
+        cert: &TrustedCert,
     ) -> impl Iterator<Item = Vec<Certificate<'_>>> {
-        of.issuer_chains
+        cert.issuer_chains
             .iter()
             .map(|all| all.iter().map(|&it| self.trusted[it].certificate()).collect())
     }
@@ -166,7 +167,7 @@ fn most_relevant_error(refusals: impl Iterator<Item = Error>) -> Error {
         .unwrap_or(CertificateError::UnknownIssuer.into())
 }
 
-/// For each certificate, the indices of those that have signed it. A root has none.
+/// Returns, for each certificate, the indexes of its issuers in `all`. A root has none.
 fn issuers_among(all: &[Certificate<'_>]) -> Vec<Vec<usize>> {
     let subjects: Vec<_> = all.iter().map(|it| canonical_name(it.subject())).collect();
     let issuers_of = |own: &Certificate<'_>| {
@@ -188,13 +189,13 @@ fn issuers_among(all: &[Certificate<'_>]) -> Vec<Vec<usize>> {
 fn find_chains(own: usize, all: &[Certificate<'_>], issuers: &[Vec<usize>]) -> Vec<Vec<usize>> {
     let (mut open, mut whole) = (VecDeque::from([vec![own]]), Vec::new());
     for _ in 0..CHAIN_SEARCH_STEPS_MAX {
-        let Some(lineage) = open.pop_front() else { break };
-        let above = &issuers[lineage[lineage.len() - 1]];
+        let Some(chain) = open.pop_front() else { break };
+        let above = &issuers[chain[chain.len() - 1]];
         let is_new =
-            |next: &&usize| !lineage.iter().any(|&it| all[it].has_same_identity(&all[**next]));
-        open.extend(above.iter().filter(is_new).map(|&next| [&lineage[..], &[next]].concat()));
+            |next: &&usize| !chain.iter().any(|&it| all[it].has_same_identity(&all[**next]));
+        open.extend(above.iter().filter(is_new).map(|&next| [&chain[..], &[next]].concat()));
         if above.is_empty() {
-            whole.push(lineage);
+            whole.push(chain);
         }
     }
     whole

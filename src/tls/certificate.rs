@@ -8,7 +8,7 @@ use der::Decode;
 use der::asn1::{GeneralizedTime, UtcTime};
 use rustls::pki_types::UnixTime;
 
-use crate::elements::{
+use crate::der_elements::{
     EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, children, der_content,
     value_for_oid,
 };

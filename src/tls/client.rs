@@ -13,8 +13,8 @@ use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
 use crate::error::{TlsError, handshake_error};
 use crate::pem::{load_ca_file, load_certified_key};
-use crate::trust::{Mode, Verifier};
 use crate::tunnel::Tunnel;
+use crate::verifier::{Mode, Verifier};
 
 /// A client's trusted CAs and optional client certificate. Cheap to clone.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl ClientTls {
         Self::with_trust(Verifier::new(load_ca_file(ca)?, Mode::Pinned), own)
     }
 
-    /// Trusts the system's authorities.
+    /// Trusts the system's CAs. `own` holds the paths of a client certificate and its key.
     ///
     /// # Errors
     /// If a file of `own` cannot be used.
@@ -97,7 +97,7 @@ pub(crate) fn build_client_config(
     config
 }
 
-/// The host of `host:port` or of a host alone, without the brackets of IPv6.
+/// Returns the host part of `host:port` or of a bare host, without IPv6 brackets.
 pub fn host_of(address: &str) -> &str {
     let parts =
         address.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));

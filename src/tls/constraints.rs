@@ -4,7 +4,7 @@
 //! Source: RFC 5280, section 4.2.1.10.
 
 use crate::certificate::Certificate;
-use crate::elements::{
+use crate::der_elements::{
     COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, children, der_content, encode_der,
     value_for_oid,
 };
@@ -110,9 +110,9 @@ fn subtree_covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
         }
         URI_TAG => {
             let (base, name) = texts()?;
-            let place = name.split_once("://")?.1.split(['/', '?', '#']).next()?;
-            let host = place.split(':').next()?;
-            (!host.is_empty() && !place.contains('@')).then(|| covers_host(base, host))
+            let authority = name.split_once("://")?.1.split(['/', '?', '#']).next()?;
+            let host = authority.split(':').next()?;
+            (!host.is_empty() && !authority.contains('@')).then(|| covers_host(base, host))
         }
         _ => None,
     }

@@ -18,7 +18,7 @@ use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, NamedGroup, PeerMisbehaved, SignatureAlgorithm, SignatureScheme};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 
-type Verifier = &'static dyn SignatureVerificationAlgorithm;
+type SignatureVerifier = &'static dyn SignatureVerificationAlgorithm;
 
 const P521_BYTES: usize = 66;
 
@@ -31,7 +31,7 @@ static RING_PROVIDER: LazyLock<CryptoProvider> = LazyLock::new(ring::default_pro
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let WebPkiSupportedAlgorithms { all, mapping } =
         RING_PROVIDER.signature_verification_algorithms;
-    let added = || ECDSA.iter().map(|it| (it.hash.scheme(), it as Verifier));
+    let added = || ECDSA.iter().map(|it| (it.hash.scheme(), it as SignatureVerifier));
     // List P-521 last, so that the peer prefers the faster algorithms of `ring`.
     let schemes =
         mapping.iter().copied().chain([(SignatureScheme::ECDSA_NISTP521_SHA512, &[][..])]);
@@ -236,10 +236,10 @@ struct P521Exchange {
 }
 
 impl ActiveKeyExchange for P521Exchange {
-    fn complete(self: Box<Self>, theirs: &[u8]) -> Result<SharedSecret, Error> {
+    fn complete(self: Box<Self>, peer_key: &[u8]) -> Result<SharedSecret, Error> {
         // TLS allows only uncompressed points, which have the same length as the local public key.
-        let point = p521::PublicKey::from_sec1_bytes(theirs).ok();
-        let point = point.filter(|_| theirs.len() == self.public.len());
+        let point = p521::PublicKey::from_sec1_bytes(peer_key).ok();
+        let point = point.filter(|_| peer_key.len() == self.public.len());
         let point = point.ok_or(PeerMisbehaved::InvalidKeyShare)?;
         let shared = p521::ecdh::diffie_hellman(self.secret.to_nonzero_scalar(), point.as_affine());
         Ok(shared.raw_secret_bytes()[..].into())

@@ -8,7 +8,7 @@ use der::DateTime;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error, OtherError};
 
-/// A file of certificates or keys cannot be used.
+/// The error for a certificate or key file that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("`{}`: {cause}", path.display())]
 pub struct TlsError {
@@ -131,8 +131,8 @@ pub(crate) enum IssuerDefect {
 }
 
 impl From<InvalidIssuer> for Error {
-    fn from(unfit: InvalidIssuer) -> Self {
-        Certificate::Other(OtherError(Arc::new(unfit))).into()
+    fn from(invalid: InvalidIssuer) -> Self {
+        Certificate::Other(OtherError(Arc::new(invalid))).into()
     }
 }
 

@@ -19,14 +19,14 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use crate::certificate::Certificate;
 use crate::crypto::signature_algorithms;
-use crate::elements::{
+use crate::der_elements::{
     CERT_POLICIES, COMMON_NAME, DER_TRUE, DNS_NAME, EXTENSIONS, IP_ADDRESS, OCTET_STRING, SEQUENCE,
     SUBJECT_ALT_NAME, TEXT_TAGS, VERSION_3, children, der_content, encode_der,
 };
 use crate::error::from_webpki;
+use crate::key_usage::{Purpose, sets_ca_flag};
 use crate::names::attribute_values;
 use crate::path::check_dates;
-use crate::powers::{Purpose, sets_ca_flag};
 
 /// A certificate that has been parsed, but not verified.
 pub(crate) struct Leaf<'a> {

@@ -2,7 +2,9 @@
 //!
 //! Source: RFC 5280, sections 4.1.2.4 and 7.1.
 
-use crate::elements::{BMP_STRING, COMMON_NAME, TEXT_TAGS, children, der_content, value_for_oid};
+use crate::der_elements::{
+    BMP_STRING, COMMON_NAME, TEXT_TAGS, children, der_content, value_for_oid,
+};
 
 /// Normalizes a distinguished name into sets of attributes, ignoring encoding, case and spacing.
 pub(crate) fn canonical_name(name: &[u8]) -> Vec<Vec<Vec<u8>>> {

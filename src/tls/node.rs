@@ -16,13 +16,13 @@ use rustls::{Error, ServerConfig, ServerConnection};
 use crate::authorities::Authorities;
 use crate::client::{self, ClientTls, server_name};
 use crate::crypto::provider;
+use crate::diagnostics::CertDiagnostics;
 use crate::error::{CertError, TlsError, is_wrong_purpose};
+use crate::key_usage::Purpose;
 use crate::leaf::Leaf;
 use crate::pem::{load_ca_file, load_certified_key, trusted_certs};
-use crate::powers::Purpose;
-use crate::review::CertDiagnostics;
-use crate::trust::{Mode, Verifier};
 use crate::tunnel::Tunnel;
+use crate::verifier::{Mode, Verifier};
 
 /// The ALPN protocol with which a node requests the peer certificate on another node's client or admin port. It
 /// authenticates nothing, and is never negotiated.
@@ -39,7 +39,7 @@ pub struct NodeFiles {
     pub peer_identity: Option<(PathBuf, PathBuf)>,
     /// The CAs that sign node certificates.
     pub ca: PathBuf,
-    /// The authorities that sign clients, if clients need certificates.
+    /// The CA file for verifying client certificates, if clients must present one.
     pub client_ca: Option<PathBuf>,
 }
 
@@ -56,7 +56,7 @@ pub struct CertRequirements {
     pub is_lenient: bool,
 }
 
-/// A node's checked certificates. Cheap to clone.
+/// A node's validated certificates and TLS configurations. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeTls {
     peer_config: Arc<ServerConfig>,
@@ -87,47 +87,50 @@ impl NodeTls {
     ///
     /// # Errors
     /// If a file cannot be used, or others would refuse a certificate.
-    pub fn load(files: &NodeFiles, audience: &CertRequirements) -> Result<Self, TlsError> {
+    pub fn load(files: &NodeFiles, requirements: &CertRequirements) -> Result<Self, TlsError> {
         let public = load_certified_key(&files.certificate, &files.key)?;
         let (own, own_path) = match &files.peer_identity {
             Some((certificate, key)) => (load_certified_key(certificate, key)?, certificate),
             None => (public.clone(), &files.certificate),
         };
-        let of_nodes = load_ca_file(&files.ca)?;
+        let node_cas = load_ca_file(&files.ca)?;
         let form =
-            PeerCertInfo::check(&own.cert, &of_nodes).map_err(TlsError::for_path(own_path))?;
-        if form.is_for_servers_only && files.client_ca.is_some() && !audience.is_single_node {
+            PeerCertInfo::check(&own.cert, &node_cas).map_err(TlsError::for_path(own_path))?;
+        if form.is_for_servers_only && files.client_ca.is_some() && !requirements.is_single_node {
             return Err(TlsError::for_path(own_path)(CertError::ClientAuthRequired.into()));
         }
         let (covers_node_addresses, warning) =
-            check_names(files, audience, [&own, &public], form.is_nonstandard)?;
+            check_names(files, requirements, [&own, &public], form.is_nonstandard)?;
         let public_until = Leaf::parse_client(&public.cert[0])
             .and_then(|leaf| leaf.verify_dates(UnixTime::now()))
             .map_err(TlsError::for_path(&files.certificate))?;
 
-        let is_lenient = audience.is_lenient || form.is_nonstandard;
+        let is_lenient = requirements.is_lenient || form.is_nonstandard;
         let mut review = CertDiagnostics::default();
         let purposes: &[_] =
             if is_lenient { &[Purpose::Server] } else { &[Purpose::Server, Purpose::Client] };
-        review.add(&files.ca, &of_nodes, of_nodes.trusted.len(), purposes);
-        if form.is_for_servers_only && !audience.is_single_node && !audience.is_lenient {
+        review.add(&files.ca, &node_cas, node_cas.trusted.len(), purposes);
+        if form.is_for_servers_only && !requirements.is_single_node && !requirements.is_lenient {
             let cause = "it is for servers only, so nodes whose own certificate is not will refuse it: \
                          if there are any, set tls.lenient_peers on all nodes";
             review.notes.push(TlsError::new(own_path, cause));
         }
         let clients = match &files.client_ca {
-            Some(path) => client_verifier(path, &of_nodes, &mut review)?,
+            Some(path) => client_verifier(path, &node_cas, &mut review)?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let nodes =
-            Verifier::new(of_nodes, if is_lenient { Mode::LenientNode } else { Mode::PeerNode });
+            Verifier::new(node_cas, if is_lenient { Mode::LenientNode } else { Mode::PeerNode });
         let mut outgoing = client::build_client_config(nodes.clone(), Some(own.clone()));
         // Also offer HTTP, because a proxy in front of an admin port rejects clients with no common ALPN protocol.
         outgoing.alpn_protocols = vec![NODE_ALPN.to_vec(), b"http/1.1".to_vec()];
-        let peer_resolver = Resolver { node_cert: own.clone(), public_cert: own.clone() };
+        let peer_resolver = CertResolver { node_cert: own.clone(), public_cert: own.clone() };
         Ok(Self {
             peer_config: server_config(peer_resolver, nodes),
-            client_config: server_config(Resolver { node_cert: own, public_cert: public }, clients),
+            client_config: server_config(
+                CertResolver { node_cert: own, public_cert: public },
+                clients,
+            ),
             diagnostics: Arc::new(review),
             connector: outgoing.into(),
             expires_at: form.expires_at.min(public_until).as_secs(),
@@ -189,11 +192,11 @@ impl PeerCertInfo {
 /// Builds the client certificate verifier. It also trusts the nodes' CAs, because nodes forward commands as clients.
 fn client_verifier(
     file: &Path,
-    of_nodes: &Authorities,
+    node_cas: &Authorities,
     review: &mut CertDiagnostics,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let own = trusted_certs(file)?;
-    let all = Authorities::new([&own[..], &of_nodes.trusted].concat());
+    let all = Authorities::new([&own[..], &node_cas.trusted].concat());
     review.add(file, &all, own.len(), &[Purpose::Client]);
     Ok(Verifier::new(all.into(), Mode::Standard))
 }
@@ -203,7 +206,7 @@ fn client_verifier(
 /// and many clients check no name. Also returns whether the peer certificate names the node.
 fn check_names(
     files: &NodeFiles,
-    audience: &CertRequirements,
+    requirements: &CertRequirements,
     [own, public]: [&CertifiedKey; 2],
     is_unusual: bool,
 ) -> Result<(bool, Option<TlsError>), TlsError> {
@@ -213,9 +216,9 @@ fn check_names(
         named.map_err(TlsError::for_path(path))
     };
     let own_path = files.peer_identity.as_ref().map_or(&files.certificate, |it| &it.0);
-    let for_nodes = check(own, own_path, &audience.node_addresses);
-    let for_clients = check(public, &files.certificate, &audience.client_addresses);
-    if audience.is_single_node && (is_unusual || files.peer_identity.is_none()) {
+    let for_nodes = check(own, own_path, &requirements.node_addresses);
+    let for_clients = check(public, &files.certificate, &requirements.client_addresses);
+    if requirements.is_single_node && (is_unusual || files.peer_identity.is_none()) {
         return Ok((for_nodes.is_ok(), for_clients.and(for_nodes).err()));
     }
     for_nodes?;
@@ -227,12 +230,12 @@ fn check_names(
 
 /// Selects which certificate a port presents, depending on whether the client is a node.
 #[derive(Debug)]
-struct Resolver {
+struct CertResolver {
     node_cert: Arc<CertifiedKey>,
     public_cert: Arc<CertifiedKey>,
 }
 
-impl ResolvesServerCert for Resolver {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let is_node = hello.alpn().into_iter().flatten().any(|it| it == NODE_ALPN);
         Some(if is_node { &self.node_cert } else { &self.public_cert }.clone())
@@ -244,7 +247,7 @@ fn server_tunnel(config: &Arc<ServerConfig>) -> Tunnel {
     Tunnel::new(connection.expect("the fragment size is the default").into())
 }
 
-fn server_config(own: Resolver, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
+fn server_config(own: CertResolver, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
     let builder =
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("ring has both versions").with_client_cert_verifier(clients);

@@ -12,8 +12,8 @@ use rustls::{CertificateError, Error};
 use crate::certificate::Certificate;
 use crate::constraints;
 use crate::error::{CertError, InvalidIssuer, IssuerDefect};
+use crate::key_usage::Purpose;
 use crate::names::display_name;
-use crate::powers::Purpose;
 
 /// Validates a certification path for `purpose`, and returns the last second in which it is valid.
 pub(crate) fn validate_chain(
@@ -58,9 +58,9 @@ pub(crate) fn check_authorities(
 ) -> Result<UnixTime, InvalidIssuer> {
     let mut until = UnixTime::since_unix_epoch(Duration::MAX);
     for (index, authority) in path.iter().enumerate().skip(leaf_count) {
-        let unfit = |flaw| InvalidIssuer { name: display_name(authority.subject()), flaw };
-        until = until.min(check_authority(authority, now).map_err(unfit)?);
-        check_issued_certs(authority, &path[..index], leaf_count).map_err(unfit)?;
+        let invalid = |flaw| InvalidIssuer { name: display_name(authority.subject()), flaw };
+        until = until.min(check_authority(authority, now).map_err(invalid)?);
+        check_issued_certs(authority, &path[..index], leaf_count).map_err(invalid)?;
     }
     Ok(until)
 }
@@ -96,7 +96,7 @@ fn check_issued_certs(
     {
         return Err(IssuerDefect::PathLength(max));
     }
-    let Some(allowed) = authority.constraints() else { return Ok(()) };
+    let Some(allowed) = authority.name_constraints() else { return Ok(()) };
     let mut bound = leaves.iter().map(|it| (it, true)).chain(between().map(|it| (it, false)));
     let beyond =
         bound.find(|(it, is_leaf)| !constraints::permits_certificate(allowed, it, *is_leaf));

@@ -13,7 +13,7 @@ use rustls::sign::CertifiedKey;
 
 use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
-use crate::elements::{children, der_content};
+use crate::der_elements::{children, der_content};
 use crate::error::{CertError, TlsError};
 use crate::leaf::Leaf;
 
@@ -54,7 +54,7 @@ pub(crate) fn trusted_certs(path: &Path) -> Result<Vec<TrustedCert>, TlsError> {
     certificates.map(|it| TrustedCert::new(it).map_err(TlsError::for_path(path))).collect()
 }
 
-/// Whether a public key is a point without its second coordinate, which TLS 1.3 does not allow.
+/// Returns whether a public key is a compressed elliptic-curve point, which TLS 1.3 does not allow.
 fn is_compressed_point(public: &[u8]) -> bool {
     let key = children(public).and_then(|parts| der_content(parts.get(1)?));
     // The length check excludes Ed25519 keys, which are shorter and can start with any byte.

@@ -4,7 +4,7 @@
 
 use crate::certificate::Certificate;
 use crate::crypto::signature_algorithms;
-use crate::elements::{children, der_content};
+use crate::der_elements::{children, der_content};
 
 impl Certificate<'_> {
     /// Returns whether the key of `issuer` signed this certificate, or `None` if that cannot be determined.
@@ -49,7 +49,7 @@ impl Certificate<'_> {
     }
 
     fn verify_signature(&self, issuer: &Certificate<'_>) -> Option<bool> {
-        // `ring` rejects every signature made with a short key, so its verdict would mean nothing.
+        // The result is unknown for a short key, because `ring` rejects all of its signatures, even valid ones.
         let (kind, key) = issuer.key_parts().filter(|_| !issuer.has_weak_key())?;
         let wanted = (der_content(kind)?, der_content(self.algorithm)?);
         let mut all = signature_algorithms().all.iter();
@@ -63,7 +63,7 @@ impl Certificate<'_> {
         (is_right || !is_unreadable).then_some(is_right)
     }
 
-    /// The key's algorithm, and its bytes.
+    /// Returns the public key's algorithm identifier and its raw bytes.
     fn key_parts(&self) -> Option<(&[u8], &[u8])> {
         let [algorithm, bits] = children(self.key())?[..] else { return None };
         Some((algorithm, der_content(bits)?.get(1..)?))

@@ -123,7 +123,7 @@ fn with_record_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {
     }
 }
 
-/// A client and a server that have exchanged one record of content each.
+/// Returns a client and a server session that have each sent one record of application data.
 fn tunnel_pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
     let (_directory, ca, file) = issue_node_cert();
     let cipher_suites = provider().cipher_suites.iter().copied().map(with_record_limit).collect();

@@ -52,7 +52,7 @@ impl Tunnel {
         }
     }
 
-    /// Decrypts received bytes and passes the plaintext to `take`. Call [`flush`](Self::flush) afterwards, also on
+    /// Decrypts received bytes and passes the plaintext to `on_data`. Call [`flush`](Self::flush) afterwards, also on
     /// error: the other side then learns why.
     ///
     /// A server that is running out of records [ends](Self::is_ended) its input here. The request that it drops has not
@@ -166,8 +166,8 @@ impl<S> BlockingSession<S> {
 }
 
 impl<S: Read> Read for BlockingSession<S> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let count = self.session.read(room).map_err(|error| self.classify_error(error))?;
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.session.read(buffer).map_err(|error| self.classify_error(error))?;
         self.received_data |= count > 0;
         Ok(count)
     }

@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::locked_key::{self, LockedKey, locked_keys_of};
 
-use crate::dating::Times;
+use crate::dating::StepTimes;
 use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
 use crate::locks::ANY_OWNER;
 
@@ -68,7 +68,7 @@ impl<'a> Answer<'a> {
                 }
                 bytes
             }
-            Self::Receipt(receipt) => [&[4][..], receipt].concat(),
+            Self::Receipt(result) => [&[4][..], result].concat(),
             Self::Busy(is_older) => vec![5, u8::from(*is_older)],
             Self::Committed(slots, reply) => {
                 let slots = bytes_of(slots);
@@ -114,11 +114,11 @@ impl<'a> Answer<'a> {
 
     /// Decodes an answer. `None` if the bytes are something else, such as a RESP reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (&(mut sign), mut rest) = bytes.split_first()?;
-        if Times::from_answer(bytes).is_some() {
-            (sign, rest) = (sign - Times::PRESENT_BIT, &rest[..rest.len() - Times::BYTES]);
+        let (&(mut tag), mut rest) = bytes.split_first()?;
+        if StepTimes::from_answer(bytes).is_some() {
+            (tag, rest) = (tag - StepTimes::PRESENT_BIT, &rest[..rest.len() - StepTimes::BYTES]);
         }
-        Some(match sign {
+        Some(match tag {
             1 => Self::Foreign,
             2 => Self::Stamped(take_word(&mut rest)?, rest),
             3 => {

@@ -1,8 +1,8 @@
-//! Gives a transaction one timestamp (*date*, in Unix milliseconds), although each group has its own clock.
+//! Gives a transaction one timestamp, in Unix milliseconds, although each group has its own clock.
 //!
-//! The coordinator proposes the date, and every slot runs its commands at it. A key may expire, visibly to other
-//! clients, before the last key is locked. The primary slot then advances the date to the locking time and the slots
-//! are prepared again. Locked keys do not change, so this terminates.
+//! The coordinator proposes the timestamp, and every slot runs its commands at it. A key may expire, visibly to other
+//! clients, before the last key is locked. The primary slot then advances the timestamp to the locking time and the
+//! slots are prepared again. Locked keys do not change, so this terminates.
 
 use crate::encoding::{take, take_word};
 
@@ -11,7 +11,7 @@ pub const SKEW_MAX_MS: u64 = 250;
 
 /// The time interval in which the replies to a transaction's commands are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Validity {
+pub struct ValidityWindow {
     /// The time at which the transaction locked its last key, in Unix milliseconds.
     pub locked_at: u64,
     /// The earliest expiry of the keys that the commands accessed.
@@ -22,13 +22,13 @@ pub struct Validity {
 
 /// The timestamps that a slot appends to its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Times {
+pub struct StepTimes {
     /// The current time on the group's clock.
     pub now: u64,
     /// The timestamp at which the commands ran.
     pub ran_at: u64,
     /// The interval in which the commands' replies are valid.
-    pub validity: Validity,
+    pub validity: ValidityWindow,
 }
 
 /// Extra parameters sent after the [`Transaction`](crate::Transaction) in a step. Ignored before cluster version 5.
@@ -39,28 +39,28 @@ pub struct StepParams {
     pub ticket: u64,
     /// The transaction is the command of a blocked client for which a key is reserved.
     pub is_woken: bool,
-    /// Whether several clients' calls share the transaction. No call may then use a key that an earlier call has filled
-    /// for a blocked client.
-    pub is_shared: bool,
+    /// Whether several clients' calls share the transaction. No call may then use a key that an earlier call has added
+    /// an element to for a blocked client.
+    pub is_multi_client: bool,
     /// The proposed timestamp in Unix milliseconds, or 0 if the coordinator knows no group's clock.
-    pub date: u64,
+    pub timestamp: u64,
     /// The milliseconds that have passed since the transaction's proposed timestamp.
-    pub age: u64,
+    pub elapsed_ms: u64,
     /// Whether the primary slot has confirmed the timestamp.
     pub is_confirmed: bool,
     /// Whether the step is a read that is validated later, so a leader may answer without confirming its leadership.
-    pub is_provisional: bool,
+    pub allows_stale_read: bool,
     /// The interval in which all prepare results so far are valid.
-    pub validity: Validity,
+    pub validity: ValidityWindow,
 }
 
-impl Default for Validity {
+impl Default for ValidityWindow {
     fn default() -> Self {
         Self { locked_at: 0, expiry: u64::MAX, is_dated: false }
     }
 }
 
-impl Validity {
+impl ValidityWindow {
     /// Returns the intersection of two validity intervals.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
@@ -71,7 +71,7 @@ impl Validity {
         }
     }
 
-    /// Returns the validity to report for a slot that ran on its own clock, whose times other slots cannot use.
+    /// Drops the interval's bounds, for a slot that ran on its own clock, whose times other slots cannot use.
     #[must_use]
     pub fn apart(self) -> Self {
         Self { is_dated: self.is_dated || self.expiry != u64::MAX, ..Self::default() }
@@ -96,8 +96,8 @@ impl Validity {
     }
 }
 
-impl Times {
-    /// The size of an encoded `Times`, in bytes.
+impl StepTimes {
+    /// The size of an encoded `StepTimes`, in bytes.
     pub const BYTES: usize = 33;
 
     /// The flag in the first byte of a slot's answer which indicates that timestamps are appended to the answer.
@@ -116,48 +116,51 @@ impl Times {
         let [19 | 20, rest @ ..] = answer else { return None };
         let bytes = &mut &rest.last_chunk::<{ Self::BYTES }>()?[..];
         let (now, ran_at) = (take_word(bytes)?, take_word(bytes)?);
-        Some(Self { now, ran_at, validity: Validity::take(bytes)? })
+        Some(Self { now, ran_at, validity: ValidityWindow::take(bytes)? })
     }
 }
 
 impl StepParams {
     /// Returns whether a group whose clock reads `now` accepts the proposed timestamp.
-    pub const fn suits(&self, now: u64) -> bool {
-        self.date != 0 && now.abs_diff(self.date.saturating_add(self.age)) <= SKEW_MAX_MS
+    pub const fn is_within_skew(&self, now: u64) -> bool {
+        self.timestamp != 0
+            && now.abs_diff(self.timestamp.saturating_add(self.elapsed_ms)) <= SKEW_MAX_MS
     }
 
-    /// Returns whether the prepare results so far are also valid at time `date`.
-    pub const fn holds_at(&self, date: u64) -> bool {
-        date == self.date || !self.validity.is_dated && date < self.validity.expiry
+    /// Returns whether the prepare results so far are also valid at time `timestamp`.
+    pub const fn is_valid_at(&self, timestamp: u64) -> bool {
+        timestamp == self.timestamp || !self.validity.is_dated && timestamp < self.validity.expiry
     }
 
     /// Appends the encoded step parameters.
     pub fn write(&self, out: &mut Vec<u8>) {
-        out.extend([self.ticket, self.date, self.age].into_iter().flat_map(u64::to_le_bytes));
+        out.extend(
+            [self.ticket, self.timestamp, self.elapsed_ms].into_iter().flat_map(u64::to_le_bytes),
+        );
         out.push(
             u8::from(self.is_woken)
                 | u8::from(self.is_confirmed) << 1
-                | u8::from(self.is_shared) << 2
-                | u8::from(self.is_provisional) << 3,
+                | u8::from(self.is_multi_client) << 2
+                | u8::from(self.allows_stale_read) << 3,
         );
         self.validity.write(out);
     }
 
     /// Decodes the step parameters from the front of `bytes`.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
-        let (ticket, date, age, [flags]) =
+        let (ticket, timestamp, elapsed_ms, [flags]) =
             (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?, take(bytes)?);
-        let [is_woken, is_confirmed, is_shared, is_provisional] =
+        let [is_woken, is_confirmed, is_multi_client, allows_stale_read] =
             [1, 2, 4, 8].map(|bit| flags & bit != 0);
         Some(Self {
             ticket,
             is_woken,
-            is_shared,
-            date,
-            age,
+            is_multi_client,
+            timestamp,
+            elapsed_ms,
             is_confirmed,
-            is_provisional,
-            validity: Validity::take(bytes)?,
+            allows_stale_read,
+            validity: ValidityWindow::take(bytes)?,
         })
     }
 }

@@ -145,7 +145,7 @@ pub struct StepHeader {
     /// The attempt that the step belongs to.
     pub transaction: Transaction,
     /// The lock queue ticket and the timestamp. Absent before cluster version 5.
-    pub terms: Option<StepParams>,
+    pub params: Option<StepParams>,
     /// Whether the step has the [`GROUPED`] prefix, and so covers all of the transaction's slots in the group.
     pub is_grouped: bool,
 }
@@ -157,7 +157,7 @@ pub enum SlotExtent {
     Slot,
     /// The range from the receiving slot to this slot, inclusive.
     Range(Slot),
-    /// A range with an invalid end. It is not rejected during decoding, because `COMMIT` must check its fence first.
+    /// A range with an invalid end. Decoding accepts it, because `COMMIT` must check its fencing token first.
     Malformed,
 }
 
@@ -178,7 +178,7 @@ pub enum LockCall<'a> {
         ticket: u64,
         /// The keys to lock, encoded.
         keys: &'a [u8],
-        /// The keys among `keys` that several commands use.
+        /// The subset of `keys` that more than one command uses.
         repeated_keys: &'a [u8],
     },
     /// [`LockOp::Watch`] for a blocking command: adds its client to the wait queues of its keys.
@@ -323,7 +323,7 @@ impl<'a> StepCall<'a> {
 impl StepHeader {
     fn read(mut bytes: &[u8]) -> Option<Self> {
         let transaction = Transaction::take(&mut bytes)?;
-        Some(Self { transaction, terms: StepParams::take(&mut bytes), is_grouped: false })
+        Some(Self { transaction, params: StepParams::take(&mut bytes), is_grouped: false })
     }
 }
 
@@ -392,11 +392,11 @@ pub fn strip_local_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x05\0\0\0LOCAL")
 }
 
-/// Whether an encoded call is a read that [needs no proof](StepParams::is_provisional) that its replica is up to date.
+/// Whether an encoded call is a read that [needs no proof](StepParams::allows_stale_read) that its replica is up to date.
 pub fn is_provisional_read(call: &[u8]) -> bool {
     let Some((Step::Ask, mut rest)) = Step::split(call) else { return false };
-    let terms = take_argument(&mut rest).and_then(StepHeader::read).and_then(|it| it.terms);
-    terms.is_some_and(|it| it.is_provisional)
+    let params = take_argument(&mut rest).and_then(StepHeader::read).and_then(|it| it.params);
+    params.is_some_and(|it| it.allows_stale_read)
 }
 
 /// Returns the waiter ID argument of any `BLOCK` or `LOCKS` call.

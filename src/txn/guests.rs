@@ -1,4 +1,4 @@
-//! Lets blocked clients (*guests*) join the transaction of the first client in their queue. From cluster version 6
+//! Lets blocked clients join the transaction of the first client in their wait queue. Needs cluster version 6
 //! (`schema/across.md`).
 
 use sunstar_base::Slot;
@@ -10,7 +10,7 @@ use crate::encoding::take_slot;
 pub const JOINABLE_ID_SUFFIX: &str = "+";
 
 /// The "key is ready" reply prefix for a blocked client that can share transactions, if the group supports that.
-pub const FIRST_WAITER: &[u8] = b"+FIRST ";
+pub const FIRST_WAITER_PREFIX: &[u8] = b"+FIRST ";
 
 /// The prefix of the notice that invites a blocked client to join a transaction: a key has an element for it, but is
 /// reserved for an earlier client. The key's position follows, in decimal.
@@ -26,7 +26,7 @@ pub const SERVE_COMMAND: &[u8] = b"SERVE";
 /// The queue position of a blocked client that joins another's transaction, and the condition for serving it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct JoinRequest<'a> {
-    /// The slot and ID of the client's watcher, which holds its position in the queue.
+    /// The slot and ID of the record that holds the blocked client's position in the wait queue.
     pub watcher: (Slot, &'a [u8]),
     /// The keys that the client listed before the offered key. They must have no element for the client.
     pub earlier_keys: Vec<&'a [u8]>,
@@ -41,8 +41,8 @@ impl<'a> JoinRequest<'a> {
 
     /// Decodes a request, or returns `None` if it is malformed.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
-        let [mut slot, id, ref earlier @ ..] = arguments_of(bytes)?[..] else { return None };
+        let [mut slot, id, ref earlier_keys @ ..] = arguments_of(bytes)?[..] else { return None };
         let watcher = (take_slot(&mut slot).filter(|_| slot.is_empty())?, id);
-        Some(Self { watcher, earlier_keys: earlier.to_vec() })
+        Some(Self { watcher, earlier_keys: earlier_keys.to_vec() })
     }
 }

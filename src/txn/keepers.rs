@@ -1,6 +1,7 @@
-//! The slots of a transaction by group (`schema/across.md`).
+//! Maps a transaction's slots to one delegate slot per group (`schema/across.md`).
 //!
-//! A transaction prepares and commits once in each group. One of its slots there, the *keeper*, gets the steps and has the record.
+//! A transaction prepares and commits once in each group. The group's *delegate* slot receives the steps and stores the
+//! record.
 
 use std::collections::BTreeMap;
 
@@ -36,9 +37,9 @@ impl Keepers {
         match self.by_slot.binary_search_by_key(&slot, |it| it[0]) {
             Ok(at) => self.by_slot[at][1],
             Err(at) => {
-                let keeper = *self.groups.entry(group).or_insert(slot);
-                self.by_slot.insert(at, [slot, keeper]);
-                keeper
+                let delegate = *self.groups.entry(group).or_insert(slot);
+                self.by_slot.insert(at, [slot, delegate]);
+                delegate
             }
         }
     }
@@ -82,12 +83,12 @@ mod tests {
 
     #[test]
     fn a_slot_keeps_its_representative_when_the_map_changes() {
-        let mut keepers = Keepers::new(slot(50), 1);
+        let mut mapping = Keepers::new(slot(50), 1);
         let added =
-            [(90, 2), (7, 1), (80, 2), (80, 1)].map(|(it, group)| keepers.add(slot(it), group));
+            [(90, 2), (7, 1), (80, 2), (80, 1)].map(|(it, group)| mapping.add(slot(it), group));
         assert_eq!(added, [90, 50, 90, 90].map(slot));
 
-        let read = Keepers::read(&keepers.to_bytes(), slot(50)).unwrap();
+        let read = Keepers::read(&mapping.to_bytes(), slot(50)).unwrap();
         let delegates = [7, 8, 80].map(|it| read.delegate_of(slot(it)));
         assert_eq!(delegates, [Some(slot(50)), None, Some(slot(90))]);
         assert_eq!(read.represented_slots(|it| it == slot(90)), [80, 90].map(slot));

@@ -18,7 +18,7 @@ pub const OVERDUE_PREFIX: &[u8] = b"+WAITING overdue ";
 pub const ACQUIRED_PREFIX: &[u8] = &[17];
 
 /// The prefix of the reply to [`LockOp::Watch`] if a key was reserved. The key's position follows, in decimal.
-pub const KEY_READY: &[u8] = b"+READY ";
+pub const KEY_READY_PREFIX: &[u8] = b"+READY ";
 
 /// An operation on a group's lock table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ const OP_NAMES: [(LockOp, &[u8]); 6] = [
 impl LockOp {
     /// Looks up a lock table operation by its wire name.
     pub fn parse(name: &[u8]) -> Option<Self> {
-        OP_NAMES.iter().find(|(_, own)| *own == name).map(|&(verb, _)| verb)
+        OP_NAMES.iter().find(|(_, op_name)| *op_name == name).map(|&(verb, _)| verb)
     }
 
     /// Encodes a `LOCKS` call of this operation with `args`.

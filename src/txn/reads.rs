@@ -31,8 +31,8 @@ impl ReadKeys {
     }
 
     /// Splits a group's answer into the reply and the keys that were read.
-    pub fn split_reply(told: &[u8]) -> Option<(&[u8], TrackedKeys<'_>)> {
-        let (rest, length) = told.split_last_chunk()?;
+    pub fn split_reply(answer: &[u8]) -> Option<(&[u8], TrackedKeys<'_>)> {
+        let (rest, length) = answer.split_last_chunk()?;
         let (reply, keys) =
             rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?);
         Some((reply, if keys.is_empty() { Some(Vec::new()) } else { arguments_of(keys) }))

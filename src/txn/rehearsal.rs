@@ -16,7 +16,7 @@ pub const KEYS_CHANGED: &[u8] = &[1];
 /// Per-slot payloads of a step or of its responses.
 pub type SlotPayloads = Vec<(Slot, Vec<u8>)>;
 
-/// The next action that a trial run at the gateway (rehearsal) needs from the coordinator.
+/// The next action that a transaction's trial run at the gateway needs from the coordinator.
 #[derive(Debug)]
 pub enum Cue {
     /// Send these `ASK` reads. Their results may be stale, because the keys are validated at the end.
@@ -39,13 +39,13 @@ pub enum Cue {
 #[derive(Debug)]
 pub struct CommitPlan {
     /// The `PREPARE` payload for each slot. The slots that the trial run wrote come first.
-    pub parts: SlotPayloads,
+    pub payloads: SlotPayloads,
     /// The slots that the trial run wrote.
     pub writers: Vec<Slot>,
     /// The calls that the primary slot runs at commit, whichever slot is chosen as primary.
-    pub closing: Vec<u8>,
+    pub commit_calls: Vec<u8>,
     /// The timestamp at which the trial run executed, in Unix milliseconds.
-    pub date: u64,
+    pub timestamp: u64,
     /// Whether a key changed during the trial run. If so, the slots are only locked for a rerun, and nothing commits.
     pub is_stale: bool,
 }

@@ -1,4 +1,4 @@
-//! All slots, cut into ranges that a transaction on the whole keyspace locks one by one (`schema/across.md`).
+//! A partition of all slots into ranges, which a whole-keyspace transaction locks one by one (`schema/across.md`).
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// The length, in slots, of the first new range when a range is split at a slot that another group owns.
+/// The slot count of the first new lock range, when a range is split at a slot that another group owns.
 const LOOKAHEAD_SLOTS_MIN: u16 = 16;
 
 /// The first slot of each range. Slot 0 is always among them.
@@ -16,8 +16,8 @@ pub struct SlotRanges(BTreeSet<Slot>);
 impl SlotRanges {
     /// Ranges that begin at these slots. `primary` gets a range to itself.
     pub fn new(firsts: impl IntoIterator<Item = Slot>, primary: Slot) -> Self {
-        let own = [Some(Slot::default()), Some(primary), Slot::new(primary.number() + 1)];
-        Self(firsts.into_iter().chain(own.into_iter().flatten()).collect())
+        let required = [Some(Slot::default()), Some(primary), Slot::new(primary.number() + 1)];
+        Self(firsts.into_iter().chain(required.into_iter().flatten()).collect())
     }
 
     /// Decodes the ranges that [`Self::to_bytes`] has encoded.

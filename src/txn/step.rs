@@ -8,7 +8,7 @@ use crate::encoding::take_argument;
 use crate::locks::LOCKS_COMMAND;
 use crate::transaction::Transaction;
 
-/// The first argument of every step.
+/// The command name of every cross-group transaction step.
 pub const CROSS: &[u8] = b"CROSS";
 
 /// The prefix of a call that may use the whole keyspace. The next argument lists each locked range's first slot.
@@ -20,7 +20,7 @@ pub const EACH: &[u8] = b"EACH";
 /// The prefix of a step that covers all of a transaction's slots in one group.
 pub const GROUPED: &[u8] = b"GROUPED";
 
-/// The name of [`Step::Within`].
+/// The wire name of [`Step::Within`], which executes a call under a pipeline's lock.
 pub const WITHIN: &[u8] = b"IN";
 
 /// The most keys that one `CLAIM` of cluster version 4 locks.
@@ -94,7 +94,7 @@ const STEP_NAMES: [(Step, &[u8]); 18] = [
 impl Step {
     /// Looks up a step by its wire name.
     pub fn named(name: &[u8]) -> Option<Self> {
-        STEP_NAMES.iter().find(|(_, own)| *own == name).map(|&(step, _)| step)
+        STEP_NAMES.iter().find(|(_, step_name)| *step_name == name).map(|&(step, _)| step)
     }
 
     /// Encodes the start of this step's call: `CROSS` and the step's name.
@@ -112,9 +112,9 @@ impl Step {
         call
     }
 
-    /// Encodes the start of this step's call, followed by `transaction` and `terms`.
-    pub fn on_terms(self, transaction: &Transaction, terms: &StepParams) -> Vec<u8> {
-        append_header(self.head(), transaction, terms)
+    /// Encodes the start of this step's call, followed by `transaction` and `params`.
+    pub fn on_terms(self, transaction: &Transaction, params: &StepParams) -> Vec<u8> {
+        append_header(self.head(), transaction, params)
     }
 
     /// Encodes the start of this step's per-group call: `CROSS`, [`GROUPED`] and the step's name.
@@ -127,8 +127,8 @@ impl Step {
     }
 
     /// Like [`Self::on_terms`], but the encoded step covers all of the transaction's slots in one group.
-    pub fn grouped(self, transaction: &Transaction, terms: &StepParams) -> Vec<u8> {
-        append_header(self.grouped_head(), transaction, terms)
+    pub fn grouped(self, transaction: &Transaction, params: &StepParams) -> Vec<u8> {
+        append_header(self.grouped_head(), transaction, params)
     }
 
     /// Encodes the start of this step's call, followed by the `nonce` that identifies a pipeline's lock.
@@ -158,11 +158,11 @@ impl Step {
     }
 }
 
-/// Appends the header argument, which encodes `transaction` and `terms`.
-fn append_header(mut call: Vec<u8>, transaction: &Transaction, terms: &StepParams) -> Vec<u8> {
+/// Appends the header argument, which encodes `transaction` and `params`.
+fn append_header(mut call: Vec<u8>, transaction: &Transaction, params: &StepParams) -> Vec<u8> {
     let mut header = Vec::with_capacity(80);
     header.extend(transaction.to_bytes());
-    terms.write(&mut header);
+    params.write(&mut header);
     push_argument(&mut call, &header);
     call
 }

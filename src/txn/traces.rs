@@ -46,7 +46,7 @@ pub fn encode(traces: impl Iterator<Item = (Transaction, Trace)>) -> Vec<u8> {
     all
 }
 
-/// Decodes what [`encode`] has written. A malformed trace is left out: no report is worth delaying a recovery.
+/// Decodes the records that [`encode`] wrote. Skips malformed ones, so that they cannot delay a recovery.
 pub fn decode(bytes: &[u8]) -> impl Iterator<Item = (Transaction, Trace)> {
     arguments_of(bytes).into_iter().flatten().filter_map(|mut bytes| {
         let transaction = Transaction::take(&mut bytes)?;
@@ -71,14 +71,14 @@ mod tests {
         let home = Slot::default();
         let transaction = Transaction { since: 1, nonce: 2, home, fence: 3, lease_ms: 4, joins: 0 };
         let hold = |first| Trace::Hold { first, last: first, writes: "SET k ".repeat(50) };
-        let given: Vec<_> = [Trace::Decision(Slot::all().collect())]
+        let input: Vec<_> = [Trace::Decision(Slot::all().collect())]
             .into_iter()
             .chain(Slot::all().map(hold))
             .collect();
-        let bytes = encode(given.iter().map(|it| (transaction, it.clone())));
+        let bytes = encode(input.iter().map(|it| (transaction, it.clone())));
         let (transactions, traces): (Vec<_>, Vec<_>) = decode(&bytes).unzip();
-        assert_eq!(transactions, vec![transaction; given.len()]);
-        assert_eq!(traces[..100], given[..100]);
+        assert_eq!(transactions, vec![transaction; input.len()]);
+        assert_eq!(traces[..100], input[..100]);
         assert_eq!(decode(&bytes[..bytes.len() - 1]).count(), 0);
     }
 }

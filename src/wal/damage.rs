@@ -36,14 +36,14 @@ pub struct Damage {
     /// The last batch that is lost.
     pub last_batch: BatchNumber,
     /// The lost entries, if the batch header was readable. In that case nothing else is lost.
-    pub entries: Option<Vec<(GroupId, Index)>>,
+    pub lost_entries: Option<Vec<(GroupId, Index)>>,
 }
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { segment, offset, first_batch: first, last_batch: last, .. } = self;
         write!(f, "{segment}, offset {offset}: batches {first} to {last} are damaged; ")?;
-        let Some(entries) = &self.entries else {
+        let Some(entries) = &self.lost_entries else {
             return write!(f, "what they held of any group is not known");
         };
         write!(f, "entries lost:")?;
@@ -61,14 +61,14 @@ impl LossId {
 
 impl Damage {
     pub(super) fn loss_id(&self) -> LossId {
-        let last = self.last_batch.0 << 1 | u64::from(self.entries.is_some());
+        let last = self.last_batch.0 << 1 | u64::from(self.lost_entries.is_some());
         LossId(mix_bits(mix_bits(self.first_batch.0) ^ last).max(1))
     }
 
     /// Whether this damage may have destroyed a record of `group`.
     pub(super) fn may_affect(&self, group: GroupId) -> bool {
-        let named = self.entries.as_ref();
-        named.is_none_or(|entries| entries.iter().any(|&(its, _)| its == group))
+        let named = self.lost_entries.as_ref();
+        named.is_none_or(|entries| entries.iter().any(|&(id, _)| id == group))
     }
 }
 
@@ -122,7 +122,7 @@ pub(super) fn differs_by_one_byte(bytes: &[u8], expected: u32) -> bool {
 /// The number of bytes that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// How one byte changes the register of CRC32C (RFC 3720, B.4: reflected, polynomial 0x1EDC6F41).
+/// The per-byte lookup table of CRC32C (RFC 3720, B.4: reflected, polynomial 0x1EDC6F41).
 const CRC_TABLE: [u32; 256] = crc_table();
 
 /// The inverse of `CRC_TABLE`: maps the top byte of a table value to its index.

@@ -45,7 +45,7 @@ pub struct EndMarkWrite {
     pub bytes: Vec<u8>,
 }
 
-/// Why a slot of an end mark is ignored.
+/// Why one of the two copies (slots) in the end mark file is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndMarkFault {
     /// The slot's length, magic or checksum is wrong.

@@ -46,53 +46,53 @@
 //! Sources: "Protocol-Aware Recovery for Consensus-Based Storage" (FAST '18) for telling damage from
 //! unfinished writes; "Can Applications Recover from fsync Failures?" (ATC '20).
 
-mod abridgement;
 mod batch;
+mod batch_chain;
+mod builder;
 mod config;
-mod copies;
 mod damage;
 mod end_mark;
 mod error;
 mod field;
 mod inspect;
-mod ledger;
+mod locations;
 mod log;
 mod map_file;
-mod places;
+mod payload_budget;
 mod planted;
 mod pool;
+mod read_span;
 mod record;
 mod recovery;
 mod reserve;
+mod rewrites;
 mod segment;
+mod segment_index;
 mod snapshot;
-mod strand;
-mod stretch;
 mod superblock;
 pub mod testing;
-mod transcript;
 mod window;
 
 #[cfg(test)]
 mod tests;
 
-pub use abridgement::PayloadBudget;
+pub use builder::{BuildStep, LogBuilder};
 pub use config::LogConfig;
 pub use damage::Damage;
 pub use end_mark::{EndMark, EndMarkFault, EndMarkWrite};
 pub use error::LogError;
 pub use inspect::{BatchView, HeaderView, LogView, RecordView, SegmentView};
-pub use ledger::PinningGroup;
 pub use log::{Log, SegmentWrite};
 pub use map_file::{MapFile, MapFileError};
+pub use payload_budget::PayloadBudget;
 pub use planted::PLANTED_BUGS;
+pub use read_span::ReadSpan;
 pub use record::{EntryRecord, HardStateRecord, LossRecord, SnapshotMark};
 pub use recovery::{LogState, RecoveredGroup, RecoveredLog, Recovery};
 pub use reserve::DiskReserve;
+pub use segment_index::PinningGroup;
 pub use snapshot::{SnapshotError, SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
-pub use stretch::ReadSpan;
 pub use superblock::{SlotView, Superblock, SuperblockError};
-pub use transcript::{BuildStep, LogBuilder};
 
 use std::fmt;
 

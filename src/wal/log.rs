@@ -6,12 +6,12 @@ use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, BatchHeader};
 use super::damage::LossId;
-use super::ledger::{PinningGroup, SegmentIndex};
 use super::planted::{PlantedBug, is_planted};
 use super::pool::{SPARES_MAX, SegmentPool, WritePosition};
+use super::read_span::Extent;
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
-use super::stretch::Extent;
+use super::segment_index::{PinningGroup, SegmentIndex};
 use super::window::WriteWindow;
 use super::{
     BATCH_BYTES_MAX, BLOCK, BatchNumber, EntryRecord, HardStateRecord, LogConfig, LogState,
@@ -108,7 +108,7 @@ impl Log {
             logged_durable_upto: recovered.logged_durable_upto,
             last_data_batch: recovered.last_data_batch,
             write_window: WriteWindow::new(recovered.last_batch),
-            pool: SegmentPool::new(recovered.spare_segments, recovered.next_id),
+            pool: SegmentPool::new(recovered.spare_segments, recovered.next_segment_id),
         };
         for segment in recovered.released_segments {
             log.pool.release(segment, recovered.last_batch.next());
@@ -156,9 +156,9 @@ impl Log {
     /// [`Self::stage_loss_repaired`].
     pub fn stage_data_loss(&mut self, group: GroupId, record: LossRecord) {
         // Write one record per known loss, so that a later recovery can distinguish those losses from new damage.
-        let knows = LossRecord { resume_after: Index(u64::MAX), ..record };
+        let known_loss = LossRecord { resume_after: Index(u64::MAX), ..record };
         for loss in self.known_losses.clone() {
-            self.stage(group, Record::DataLoss(knows, loss));
+            self.stage(group, Record::DataLoss(known_loss, loss));
         }
         self.stage(group, Record::DataLoss(record, LossId::NONE));
     }
@@ -287,7 +287,7 @@ impl Log {
         let has_begun = self.next_sequence > 0;
         let blocked = has_begun && self.has_staged() && !self.has_spare() && {
             let length = batch::encoded_len(&self.staged_records[..self.next_batch_len()]);
-            self.segment_space() < length + RESERVED_TAIL_BYTES
+            self.segment_free_bytes() < length + RESERVED_TAIL_BYTES
         };
         if blocked { self.pool.requested_segment() } else { None }
     }
@@ -350,8 +350,8 @@ impl Log {
     fn spares_allowed(&self, files_max: u64) -> usize {
         let spares = files_max.saturating_sub(self.live_segments() as u64);
         // Count the file being created: it already has its full size, and zeroing it is slow while the log is idle.
-        let usual = SPARES_MAX - u64::from(self.pool.requested_segment().is_some());
-        usize::try_from(spares.saturating_add(usual)).unwrap_or(usize::MAX)
+        let base = SPARES_MAX - u64::from(self.pool.requested_segment().is_some());
+        usize::try_from(spares.saturating_add(base)).unwrap_or(usize::MAX)
     }
 
     /// Records that a durable snapshot covers the entries of `group` up to `index`, and releases unneeded segments.
@@ -363,7 +363,8 @@ impl Log {
 
     /// Returns roughly how many bytes can be written without creating another segment file.
     pub fn free_bytes(&self) -> u64 {
-        self.segment_space() as u64 + self.pool.spare_count() as u64 * self.config.segment_bytes
+        self.segment_free_bytes() as u64
+            + self.pool.spare_count() as u64 * self.config.segment_bytes
     }
 
     /// Whether a segment is ready for when the current one is full.
@@ -420,10 +421,10 @@ impl Log {
 
     /// Ensures that `length` bytes fit, starting a new segment if necessary. Returns false if there is no spare.
     fn ensure_space(&mut self, length: usize, writes: &mut Vec<SegmentWrite>) -> bool {
-        self.segment_space() >= length || self.begin_segment(length, writes)
+        self.segment_free_bytes() >= length || self.begin_segment(length, writes)
     }
 
-    fn segment_space(&self) -> usize {
+    fn segment_free_bytes(&self) -> usize {
         let free = self.write_head.map_or(0, |head| self.config.segment_bytes - head.offset);
         usize::try_from(free).expect("a segment fits memory")
     }
@@ -454,7 +455,7 @@ impl Log {
         let preamble = self.issue_batch(bytes, &records, writes);
         assert_eq!(preamble, header.first_batch, "a segment's header names another batch");
         assert!(
-            length <= self.segment_space(),
+            length <= self.segment_free_bytes(),
             "{length} bytes do not fit an empty segment of {} bytes, whose preamble has {} records",
             self.config.segment_bytes,
             records.len()
@@ -471,7 +472,7 @@ impl Log {
         self.index.record_extent(number, Extent { offset, bytes });
         for record in records {
             self.index
-                .apply(number, record)
+                .apply_record(number, record)
                 .unwrap_or_else(|gap| panic!("staged out of order: {gap}"));
         }
     }
@@ -503,7 +504,7 @@ impl Log {
             offset: head.offset,
             bytes,
         };
-        // Recovery looks for batches at block boundaries only.
+        // The write must be aligned, because recovery looks for batches only at block boundaries.
         assert!(write.offset.is_multiple_of(BLOCK as u64), "batch {number} at {}", write.offset);
         head.offset += write.bytes.len() as u64;
         assert!(head.offset <= self.config.segment_bytes, "{write:?} reaches past its segment");
@@ -515,7 +516,7 @@ impl Log {
     /// segment reserves a block for this, so that the log can recover from a full disk.
     pub fn persist_release(&mut self, writes: &mut Vec<SegmentWrite>) {
         if self.pool.has_unrecorded_release(self.write_window.last_issued())
-            && self.segment_space() >= BLOCK
+            && self.segment_free_bytes() >= BLOCK
         {
             self.issue_batch(Vec::with_capacity(BLOCK), &[], writes);
         }

@@ -78,9 +78,9 @@ impl SegmentPool {
 
     /// Returns a spare to delete, unless that would leave fewer than `kept`. The deletion need not be durable.
     pub(super) fn discard_spare(&mut self, kept: usize) -> Option<SegmentId> {
-        let given = if self.spares.len() > kept { self.spares.pop_back() } else { None };
+        let spare = if self.spares.len() > kept { self.spares.pop_back() } else { None };
         self.idle_spares = self.idle_spares.min(self.spares.len());
-        given
+        spare
     }
 
     /// Restores a discarded spare whose file still exists.
@@ -94,22 +94,24 @@ impl SegmentPool {
         if untouched as u64 > SPARES_MAX { self.discard_spare(0) } else { None }
     }
 
-    /// Adds a released segment. `told_by` is the first batch that records the release.
-    pub(super) fn release(&mut self, segment: SegmentId, told_by: BatchNumber) {
-        self.released_segments.push_back((segment, told_by));
+    /// Adds a released segment. `recorded_in` is the first batch that records the release.
+    pub(super) fn release(&mut self, segment: SegmentId, recorded_in: BatchNumber) {
+        self.released_segments.push_back((segment, recorded_in));
     }
 
     /// Turns the segments whose release is recorded in batches up to `durable` into spares.
     pub(super) fn recycle(&mut self, durable: BatchNumber) {
-        let told = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
-        while let Some((segment, _)) = self.released_segments.pop_front_if(|(_, by)| told(*by)) {
+        let is_durable = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
+        while let Some((segment, _)) =
+            self.released_segments.pop_front_if(|(_, by)| is_durable(*by))
+        {
             self.spares.push_back(segment);
         }
     }
 
     /// Whether a segment's release is not yet recorded in any batch up to `issued`.
     pub(super) fn has_unrecorded_release(&self, issued: BatchNumber) -> bool {
-        self.released_segments.back().is_some_and(|(_, told_by)| *told_by > issued)
+        self.released_segments.back().is_some_and(|(_, recorded_in)| *recorded_in > issued)
     }
 
     /// Returns the file to create, if space is running low and no file is being created.
@@ -148,8 +150,8 @@ impl SegmentPool {
     }
 
     fn take_request(&mut self, segment: SegmentId) -> WritePosition {
-        let asked = self.pending_creation.take().filter(|&(asked, _)| asked == segment);
-        let (_, since) = asked.unwrap_or_else(|| panic!("{segment} was not asked for"));
+        let request = self.pending_creation.take().filter(|&(request, _)| request == segment);
+        let (_, since) = request.unwrap_or_else(|| panic!("{segment} was not asked for"));
         since
     }
 }

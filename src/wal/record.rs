@@ -192,8 +192,8 @@ impl Descriptor<'_> {
             KIND_REPEATED_RESET => Record::RepeatedReset(self.snapshot_mark()),
             KIND_RETIRED => Record::Retired,
             KIND_DATA_LOSS => {
-                let doubt = LossRecord { kind: self.0[AT_ENTRY_KIND], resume_after: self.index() };
-                Record::DataLoss(doubt, LossId(u64_at(self.0, AT_TIMESTAMP)))
+                let loss = LossRecord { kind: self.0[AT_ENTRY_KIND], resume_after: self.index() };
+                Record::DataLoss(loss, LossId(u64_at(self.0, AT_TIMESTAMP)))
             }
             KIND_LOSS_REPAIRED => Record::LossRepaired,
             _ => return None,

@@ -6,12 +6,12 @@ use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, Batch};
+use super::batch_chain::{BatchChain, SalvageBounds};
 use super::damage::{Damage, LossId};
-use super::ledger::SegmentIndex;
 use super::log::WriteHead;
 use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
-use super::strand::{BatchChain, SalvageBounds};
+use super::segment_index::SegmentIndex;
 use super::{
     BLOCK, BatchNumber, EndMark, EntryRecord, HardStateRecord, LogConfig, LogError, LossRecord,
     PayloadBudget, SegmentId, SnapshotMark,
@@ -37,15 +37,15 @@ pub struct Recovery {
     replayed_segments: Vec<SegmentId>,
     /// The chains of checksum-linked batches found so far.
     chains: Vec<BatchChain>,
-    /// The highest values in any batch header found so far. Even a stale batch's values are valid lower bounds.
+    /// The highest durable batch, log start and process run seen so far. Even stale batches give valid lower bounds.
     watermarks: BatchWatermarks,
     /// For each segment, the total size of the batches found after its checksum-linked sequence of batches ends.
     orphan_bytes: VecMap<SegmentId, u64>,
-    /// The first pass's highest header values. Set only in the second (salvage) pass, which builds one batch chain.
+    /// The first recovery pass's `watermarks`. Set only in the second pass, which reads past damage as one chain.
     salvage_watermarks: Option<BatchWatermarks>,
 }
 
-/// The highest values found in the log's batch headers.
+/// The highest durable batch, log start and process run that any batch header reports.
 #[derive(Clone, Copy, Debug, Default)]
 struct BatchWatermarks {
     durable_upto: BatchNumber,
@@ -108,7 +108,7 @@ pub struct LogState {
     /// One more than the highest segment sequence number found.
     pub(super) next_sequence: u64,
     /// One more than the highest segment id found.
-    pub(super) next_id: u32,
+    pub(super) next_segment_id: u32,
     /// The fingerprints of the damage found.
     pub(super) known_losses: Vec<LossId>,
     pub(super) spare_segments: VecDeque<SegmentId>,
@@ -123,8 +123,11 @@ impl LogState {
     /// # Panics
     /// If the log already has a segment.
     pub fn add_first_segment(&mut self, segment: SegmentId) {
-        assert!(self.next_id == 0 && self.spare_segments.is_empty(), "{segment} beside {self:?}");
-        self.next_id = segment.0 + 1;
+        assert!(
+            self.next_segment_id == 0 && self.spare_segments.is_empty(),
+            "{segment} beside {self:?}"
+        );
+        self.next_segment_id = segment.0 + 1;
         self.spare_segments.push_back(segment);
     }
 }
@@ -146,11 +149,11 @@ impl RecoveredGroup {
 
     /// Returns the kind of `LossRecord` that covers both logged and newly found data loss, if any.
     pub fn loss_kind(&self) -> Option<u8> {
-        match self.data_loss.map(|doubt| doubt.kind) {
+        match self.data_loss.map(|loss| loss.kind) {
             Some(LossRecord::LOST_ALL) => Some(LossRecord::LOST_ALL),
             _ if self.votes_lost => Some(LossRecord::LOST_VOTES),
             None => self.entries_lost.then_some(LossRecord::LOST_ENTRIES),
-            noted => noted,
+            logged => logged,
         }
     }
 }
@@ -191,9 +194,9 @@ impl Recovery {
     #[must_use]
     pub fn salvage_pass(&self) -> Option<Self> {
         let first = self.first_segment().filter(|_| self.salvage_watermarks.is_none())?;
-        let strand = self.chains.iter().find(|strand| strand.contains(first))?;
-        let damaged = strand.replay_error.is_none()
-            && strand.last_batch < self.watermarks.durable_upto
+        let chain = self.chains.iter().find(|chain| chain.contains(first))?;
+        let damaged = chain.replay_error.is_none()
+            && chain.last_batch < self.watermarks.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
         damaged.then(|| Self {
             salvage_watermarks: Some(self.watermarks),
@@ -257,11 +260,11 @@ impl Recovery {
             self.scan_orphans(segment, None, bytes, 0);
             return Ok(());
         };
-        let previous = self.replayed_segments.last().map(|fed| self.headers[fed].sequence);
+        let previous = self.replayed_segments.last().map(|id| self.headers[id].sequence);
         assert!(previous < Some(header.sequence), "{segment} fed out of order");
         self.replayed_segments.push(segment);
-        if let Some(told) = self.salvage_watermarks {
-            self.salvage_segment(segment, &header, bytes, told);
+        if let Some(watermarks) = self.salvage_watermarks {
+            self.salvage_segment(segment, &header, bytes, watermarks);
             return Ok(());
         }
         let end = self.replay(segment, &header, bytes);
@@ -274,13 +277,13 @@ impl Recovery {
         segment: SegmentId,
         header: &SegmentHeader,
         bytes: &[u8],
-        told: BatchWatermarks,
+        watermarks: BatchWatermarks,
     ) {
         let newest = |first: BatchNumber| {
             let begins = self.headers.values().filter(|header| header.first_batch == first);
             begins.map(|header| header.sequence).max()
         };
-        if Some(header.sequence) < newest(told.log_start)
+        if Some(header.sequence) < newest(watermarks.log_start)
             || Some(header.sequence) < newest(header.first_batch)
         {
             return;
@@ -288,26 +291,25 @@ impl Recovery {
         if self.chains.is_empty() {
             self.chains.push(BatchChain::new(self.payload_budget));
         }
-        let strand = &mut self.chains[0];
+        let chain = &mut self.chains[0];
         let before =
-            strand.segment_index.segments.back().map(|last| self.headers[&last.id].sequence);
+            chain.segment_index.segments.back().map(|last| self.headers[&last.id].sequence);
         let has_order = |order| self.headers.values().any(|header| header.sequence == order);
-        let gone = before.is_some_and(|before| !(before..header.sequence).all(has_order));
-        let behind = header.first_batch > strand.last_batch.next()
-            && header.first_batch <= told.durable_upto;
+        let is_missing = before.is_some_and(|before| !(before..header.sequence).all(has_order));
+        let behind = header.first_batch > chain.last_batch.next()
+            && header.first_batch <= watermarks.durable_upto;
         // After losing its tail, the log resumes from its last intact batch, and may overwrite a segment of that tail.
         let preamble = Batch::parse(&bytes[BLOCK..], header.salt);
-        let follows_another = preamble.is_some_and(|it| it.header.prev_crc != strand.last_crc);
-        if gone && behind && follows_another {
-            strand.replay_error =
-                Some(LogError::MissingSegment { start: strand.last_batch.next() });
+        let follows_another = preamble.is_some_and(|it| it.header.prev_crc != chain.last_crc);
+        if is_missing && behind && follows_another {
+            chain.replay_error = Some(LogError::MissingSegment { start: chain.last_batch.next() });
             return;
         }
         let later = self.headers.values().filter(|later| later.sequence > header.sequence);
         let later_segments = later.map(|later| (later.first_batch, later.process_run)).collect();
-        strand.check_next(segment, header.salt, bytes, BLOCK);
-        let bounds = SalvageBounds { durable_upto: told.durable_upto, later_segments };
-        strand.salvage_segment(segment, header, bytes, &bounds);
+        chain.detect_damaged_successor(segment, header.salt, bytes, BLOCK);
+        let bounds = SalvageBounds { durable_upto: watermarks.durable_upto, later_segments };
+        chain.salvage_segment(segment, header, bytes, &bounds);
     }
 
     /// Replays a segment's leading batches into a known or new checksum chain. Returns the offset at which they end.
@@ -315,19 +317,19 @@ impl Recovery {
         let first = Batch::parse(&bytes[BLOCK..], header.salt);
         let first = first.filter(|first| first.header.number == header.first_batch);
         let Some(first) = first.filter(Batch::payload_is_intact) else {
-            for strand in &mut self.chains {
-                strand.check_next(segment, header.salt, bytes, BLOCK);
+            for chain in &mut self.chains {
+                chain.detect_damaged_successor(segment, header.salt, bytes, BLOCK);
             }
             return BLOCK;
         };
-        let position = self.chains.iter().position(|strand| strand.is_followed_by(&first.header));
-        let strand = match position {
+        let position = self.chains.iter().position(|chain| chain.is_followed_by(&first.header));
+        let chain = match position {
             Some(position) => &mut self.chains[position],
             None => self.chains.push_mut(BatchChain::new(self.payload_budget)),
         };
-        let told = &mut self.watermarks;
-        strand.replay_segment(segment, header, bytes, |batch| told.observe_batch(batch));
-        let end = strand.write_head.expect("a strand that followed a segment ends in it").offset;
+        let watermarks = &mut self.watermarks;
+        chain.replay_segment(segment, header, bytes, |batch| watermarks.observe_batch(batch));
+        let end = chain.write_head.expect("a strand that followed a segment ends in it").offset;
         usize::try_from(end).expect("an offset within bytes")
     }
 
@@ -377,18 +379,18 @@ impl Recovery {
         if self.watermarks.log_start == BatchNumber(0) || self.first_batch_is_torn() {
             return self.finish_empty();
         }
-        let mut strand = self.take_log_chain()?;
-        self.record_tail_damage(&mut strand);
+        let mut chain = self.take_log_chain()?;
+        self.record_tail_damage(&mut chain);
         let (damage, has_unknown_loss) =
-            (std::mem::take(&mut strand.damage), strand.has_unknown_loss);
-        let groups = strand.take_groups();
-        flag_lost_votes(&mut strand.segment_index, &groups);
-        let (batch_count, replayed_bytes) = (strand.batch_count, strand.replayed_bytes);
+            (std::mem::take(&mut chain.damage), chain.has_unknown_loss);
+        let groups = chain.take_groups();
+        flag_lost_votes(&mut chain.segment_index, &groups);
+        let (batch_count, replayed_bytes) = (chain.batch_count, chain.replayed_bytes);
         let known_losses = damage.iter().map(Damage::loss_id).collect();
         let torn_bytes =
-            strand.write_head.and_then(|head| self.orphan_bytes.get(&head.segment).copied());
+            chain.write_head.and_then(|head| self.orphan_bytes.get(&head.segment).copied());
         let torn_bytes = torn_bytes.unwrap_or(0);
-        let log_state = LogState { known_losses, ..self.into_state(strand) };
+        let log_state = LogState { known_losses, ..self.into_state(chain) };
         Ok(RecoveredLog {
             groups,
             log_state,
@@ -402,17 +404,17 @@ impl Recovery {
 
     /// Records damage at the end of the log. Writing resumes in another segment, so that the damage stays visible until
     /// the affected groups' data loss has been logged.
-    fn record_tail_damage(&self, strand: &mut BatchChain) {
-        let head = strand.write_head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
+    fn record_tail_damage(&self, chain: &mut BatchChain) {
+        let head = chain.write_head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
         let Some(WriteHead { segment, offset, .. }) = head else { return };
         let upto = self.watermarks.durable_upto;
-        if strand.last_batch < upto {
-            strand.mark_batches_lost(segment, offset, upto.0);
-            strand.last_batch = upto;
-            strand.write_head = None;
-        } else if let Some((segment, offset)) = strand.damaged_successor {
-            strand.mark_batches_lost(segment, offset, strand.last_batch.next().0);
-            strand.write_head = None;
+        if chain.last_batch < upto {
+            chain.mark_batches_lost(segment, offset, upto.0);
+            chain.last_batch = upto;
+            chain.write_head = None;
+        } else if let Some((segment, offset)) = chain.damaged_successor {
+            chain.mark_batches_lost(segment, offset, chain.last_batch.next().0);
+            chain.write_head = None;
         }
     }
 
@@ -424,8 +426,7 @@ impl Recovery {
         let segment = self.replayed_segments.iter().rfind(is_first);
         self.watermarks.log_start == first
             && self.watermarks.durable_upto < first
-            && !segment
-                .is_some_and(|&first| self.chains.iter().any(|strand| strand.contains(first)))
+            && !segment.is_some_and(|&first| self.chains.iter().any(|chain| chain.contains(first)))
     }
 
     /// Completes a recovery that found no batch: the log was never written, or is entirely lost.
@@ -444,48 +445,48 @@ impl Recovery {
     fn take_log_chain(&mut self) -> Result<BatchChain, LogError> {
         let start = self.watermarks.log_start;
         let first = self.first_segment().ok_or(LogError::MissingSegment { start })?;
-        let Some(position) = self.chains.iter().position(|strand| strand.contains(first)) else {
+        let Some(position) = self.chains.iter().position(|chain| chain.contains(first)) else {
             let (segment, offset) = (first, BLOCK as u64);
             return Err(LogError::Corrupt { segment, offset, batch: start, entries: Vec::new() });
         };
-        let mut strand = self.chains.swap_remove(position);
-        if let Some(fault) = strand.replay_error {
+        let mut chain = self.chains.swap_remove(position);
+        if let Some(fault) = chain.replay_error {
             return Err(fault);
         }
-        let short = strand.last_batch < self.watermarks.durable_upto
+        let short = chain.last_batch < self.watermarks.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
         if short && self.salvage_watermarks.is_none() {
-            return Err(self.corruption_error(strand));
+            return Err(self.corruption_error(chain));
         }
-        strand.released_upto = strand.segment_index.drop_segments_before(first);
-        Ok(strand)
+        chain.released_upto = chain.segment_index.drop_segments_before(first);
+        Ok(chain)
     }
 
-    /// Builds the error for the missing batch that should follow `strand`.
-    fn corruption_error(&self, strand: BatchChain) -> LogError {
-        let batch = strand.last_batch.next();
-        let head = strand.write_head.expect("a strand lies in a segment");
+    /// Builds the error for the missing batch that should follow `chain`.
+    fn corruption_error(&self, chain: BatchChain) -> LogError {
+        let batch = chain.last_batch.next();
+        let head = chain.write_head.expect("a strand lies in a segment");
         // If a segment starts with the missing batch, the damage is in that segment.
         let next = self.replayed_segments.iter().rfind(|id| self.headers[*id].first_batch == batch);
         let (segment, offset) = match next {
             Some(&segment) => (segment, BLOCK as u64),
             None => (head.segment, head.offset),
         };
-        LogError::Corrupt { segment, offset, batch, entries: strand.damaged_entries }
+        LogError::Corrupt { segment, offset, batch, entries: chain.damaged_entries }
     }
 
-    fn into_state(self, strand: BatchChain) -> LogState {
+    fn into_state(self, chain: BatchChain) -> LogState {
         let start =
-            strand.segment_index.segments.front().map(|oldest| self.headers[&oldest.id].sequence);
+            chain.segment_index.segments.front().map(|oldest| self.headers[&oldest.id].sequence);
         let all = || self.headers.keys().chain(&self.blank_segments).copied();
         let order = |id: &SegmentId| self.headers.get(id).map(|header| header.sequence);
-        let given_up = |id: &SegmentId| order(id).is_some() && order(id) < start;
+        let is_released = |id: &SegmentId| order(id).is_some() && order(id) < start;
         let (released_segments, mut spares): (Vec<_>, Vec<_>) =
-            all().filter(|&id| !strand.contains(id)).partition(given_up);
+            all().filter(|&id| !chain.contains(id)).partition(is_released);
         // Reuse abandoned segments before blank ones, so that their stale batches are overwritten soon.
         spares.cold_sort_by_key(|id| std::cmp::Reverse(order(id)));
         LogState {
-            next_id: all().map(|id| id.0 + 1).max().unwrap_or(0),
+            next_segment_id: all().map(|id| id.0 + 1).max().unwrap_or(0),
             next_sequence: self
                 .headers
                 .values()
@@ -497,22 +498,22 @@ impl Recovery {
             process_run: self.watermarks.process_run,
             logged_durable_upto: self.watermarks.durable_upto,
             known_losses: Vec::new(),
-            last_batch: strand.last_batch,
-            last_crc: strand.last_crc,
-            last_data_batch: strand.last_data_batch,
-            write_head: strand.write_head,
-            segment_index: strand.segment_index,
+            last_batch: chain.last_batch,
+            last_crc: chain.last_crc,
+            last_data_batch: chain.last_data_batch,
+            write_head: chain.write_head,
+            segment_index: chain.segment_index,
         }
     }
 }
 
-/// Flags the groups that lost votes in the next segment's first batch. That batch repeats their last known votes and
-/// may be durable before the caller logs the loss, so after a crash unflagged votes would look current.
-fn flag_lost_votes(ledger: &mut SegmentIndex, groups: &BTreeMap<GroupId, RecoveredGroup>) {
+/// Makes the next segment's first batch flag each group that lost votes. That batch repeats their last known votes, and
+/// may be durable before the caller logs the loss. Without the flag, those votes would look current after a crash.
+fn flag_lost_votes(index: &mut SegmentIndex, groups: &BTreeMap<GroupId, RecoveredGroup>) {
     for (group, found) in groups.iter().filter(|(_, found)| found.votes_lost) {
-        if let Some(book) = ledger.groups.get_mut(group) {
+        if let Some(state) = index.groups.get_mut(group) {
             let resume_after = Index(u64::MAX);
-            book.data_loss = found.loss_kind().map(|kind| LossRecord { kind, resume_after });
+            state.data_loss = found.loss_kind().map(|kind| LossRecord { kind, resume_after });
         }
     }
 }

@@ -154,12 +154,12 @@ mod tests {
     #[test]
     fn a_segment_being_created_counts_towards_the_spare_limit() {
         let (reserve, log) = &mut log_short_of_space();
-        let asked = wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY).unwrap();
+        let requested = wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY).unwrap();
         for id in 100..109 {
             log.restore_spare(SegmentId(id));
         }
         assert_eq!(std::iter::from_fn(|| log.discard_excess_spare(2)).count(), 6);
-        reserve.segment_ready(log, asked);
+        reserve.segment_ready(log, requested);
         assert_eq!(log.discard_excess_spare(2), None);
     }
 }

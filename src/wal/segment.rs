@@ -134,7 +134,7 @@ pub(super) fn sequence_from_salt(seed: u64, salt: u64, run: u32) -> Option<u64> 
 /// An upper bound on segment sequence numbers, which no log reaches.
 const SEQUENCE_MAX: u64 = 1 << 32;
 
-/// The finisher of splitmix64: a bijection that spreads each bit over the whole word.
+/// The finalizer of splitmix64: a bijection that spreads each bit over the whole word.
 pub(super) fn mix_bits(value: u64) -> u64 {
     let value = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -428,9 +428,10 @@ mod tests {
         let good = encode_snapshot(&[b"chunk 01", b"chunk 02"]);
         let (head, rest) = good.split_at(HEADER_BYTES + 10 * ALIGNMENT);
         let (one, rest) = rest.split_at(16);
-        let (two, foot) = rest.split_at(16);
-        assert_eq!([head, one, two, foot].concat(), good);
-        for bad in [&[head, one, foot][..], &[head, one, one, foot], &[head, two, one, foot]] {
+        let (two, footer) = rest.split_at(16);
+        assert_eq!([head, one, two, footer].concat(), good);
+        for bad in [&[head, one, footer][..], &[head, one, one, footer], &[head, two, one, footer]]
+        {
             let offset = bad[..bad.len() - 1].concat().len();
             let found = read_snapshot(&bad.concat()).map(|_| ());
             assert_eq!(found, Err(SnapshotError::Damaged { offset }));

@@ -93,50 +93,50 @@ impl<'a> GrowthLimitView<'a> {
     /// Returns the `--memory` that `node` had when it reserved memory, rounded down by under 1/256; `None` if it
     /// reserved none.
     pub fn node_memory(&self, node: NodeId) -> Option<u64> {
-        let name = short_id(node);
-        let sponsors = self.reservations.as_chunks::<RESERVATION_BYTES>().0;
-        let &[.., fraction, exponent] = sponsors.iter().find(|it| it[..2] == name)?;
+        let name = short_node_id(node);
+        let members = self.reservations.as_chunks::<RESERVATION_BYTES>().0;
+        let &[.., fraction, exponent] = members.iter().find(|it| it[..2] == name)?;
         let mantissa = 1 << MANTISSA_BITS | u128::from(fraction);
         u64::try_from(mantissa << (exponent % 64) >> MANTISSA_BITS).ok()
     }
 }
 
-/// Appends an allowance's frame to `out`, which holds whole frames only.
+/// Appends a growth limit (`Allowance` frame) to `out`, which holds whole frames only.
 ///
-/// `sponsors`: the members that have reserved the memory, each with its `--memory`.
+/// `members`: the nodes that have reserved the memory, each with its `--memory`.
 pub fn encode_allowance(
     bytes_max: u64,
-    excess: OnFull,
+    on_full: OnFull,
     data: Option<DataLimit>,
-    sponsors: impl Iterator<Item = (NodeId, u64)>,
+    members: impl Iterator<Item = (NodeId, u64)>,
     out: &mut Vec<u8>,
 ) {
     append_with(FrameKind::Allowance, out, |out| {
         out.extend_from_slice(&bytes_max.to_le_bytes());
         let flag = |flag, is_set| if is_set { flag } else { 0 };
-        let of_data = data.map_or(0, |it| {
+        let data_flags = data.map_or(0, |it| {
             HAS_DATA_LIMIT
                 | flag(COUNTS_PERSISTENT, it.counts_persistent)
                 | flag(COUNTS_EXPIRING, it.counts_expiring)
                 | flag(DEFER_OVER_DATA_LIMIT, !it.is_hard)
         });
-        let of_excess = match excess {
+        let full_flags = match on_full {
             OnFull::Defer => 0,
             OnFull::DeferWithLocks => RENEWS_LOCKS,
             OnFull::Reject => REJECTS_EXCESS,
         };
-        out.extend_from_slice(&[of_excess | of_data, 0, 0, 0]);
+        out.extend_from_slice(&[full_flags | data_flags, 0, 0, 0]);
         out.extend(data.into_iter().flat_map(|it| it.bytes_max.to_le_bytes()));
-        for (node, memory) in sponsors {
+        for (node, memory) in members {
             let exponent = memory.max(1).ilog2();
             let mantissa = u128::from(memory) << MANTISSA_BITS >> exponent;
-            out.extend_from_slice(&short_id(node));
+            out.extend_from_slice(&short_node_id(node));
             out.extend_from_slice(&[mantissa.to_le_bytes()[0], exponent.to_le_bytes()[0]]);
         }
     });
 }
 
-fn short_id(node: NodeId) -> [u8; 2] {
+fn short_node_id(node: NodeId) -> [u8; 2] {
     let bytes = node.0.to_le_bytes();
     bytes.as_chunks::<2>().0.iter().fold([0; 2], |name, it| [name[0] ^ it[0], name[1] ^ it[1]])
 }
@@ -156,34 +156,37 @@ mod tests {
 
     #[test]
     fn the_last_allowance_of_an_entry_counts_and_names_its_sponsors() {
-        let sponsors = [(NodeId(1), 512 << 20), (NodeId(70_000), 3_000_000_001), (NodeId(3), 1)];
+        let members = [(NodeId(1), 512 << 20), (NodeId(70_000), 3_000_000_001), (NodeId(3), 1)];
         let mut payload = Vec::new();
         append_frame(FrameKind::Write, b"commands", &mut payload);
         assert_eq!(GrowthLimitView::from_entry(&AlignedBuf::copy_of(&payload)), None);
         encode_allowance(5, OnFull::Defer, None, empty(), &mut payload);
         let data = Some(DataLimit { bytes_max: 7, counts_expiring: false, ..SOFT_LIMIT });
-        encode_allowance(u64::MAX, OnFull::Reject, data, sponsors.into_iter(), &mut payload);
+        encode_allowance(u64::MAX, OnFull::Reject, data, members.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
         let read = GrowthLimitView::from_entry(&payload).expect("it has one");
         let fields = (read.bytes_max, read.on_full, read.maxmemory);
         assert_eq!(fields, (u64::MAX, OnFull::Reject, data));
-        for (node, memory) in sponsors {
-            let said = read.node_memory(node).expect("it is a sponsor");
-            assert!(said <= memory && said >= memory - memory / 256, "{said} for {memory}");
+        for (node, memory) in members {
+            let decoded = read.node_memory(node).expect("it is a sponsor");
+            assert!(
+                decoded <= memory && decoded >= memory - memory / 256,
+                "{decoded} for {memory}"
+            );
         }
         assert_eq!(read.node_memory(NodeId(2)), None);
     }
 
     #[test]
     fn the_bytes_are_those_of_the_schema() {
-        let sponsors = || once((NodeId(3), 3 << 29));
+        let members = || once((NodeId(3), 3 << 29));
         let frame =
-            encode_aligned(|out| encode_allowance(0x0102, OnFull::Reject, None, sponsors(), out));
+            encode_aligned(|out| encode_allowance(0x0102, OnFull::Reject, None, members(), out));
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
         let data = Some(DataLimit { is_hard: true, ..SOFT_LIMIT });
-        let frame = encode_aligned(|out| encode_allowance(1, OnFull::Defer, data, sponsors(), out));
+        let frame = encode_aligned(|out| encode_allowance(1, OnFull::Defer, data, members(), out));
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
         let data = Some(SOFT_LIMIT);
         let frame =

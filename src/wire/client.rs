@@ -12,10 +12,10 @@ mod request_builder;
 pub use answer::{Answer, Outcome, Status};
 pub use local::{LOCAL_BIT, LocalReply, is_local};
 pub use reply::{
-    Answers, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
+    AnswerIter, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
 };
 pub use request::{
-    FLAG_BY_SLOT, FLAG_EXPECT_ABSENT, FLAG_MAY_OVERTAKE, ORDERED, Operation, OperationKind,
+    FLAG_BY_SLOT, FLAG_EXPECT_ABSENT, FLAG_MAY_OVERTAKE, FLAG_ORDERED, Operation, OperationKind,
     Operations, ReadBatch, Request, WriteBatch, operation_kinds, parse_request, peek_route,
 };
 pub use request_builder::{

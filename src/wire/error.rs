@@ -1,4 +1,4 @@
-//! Why a frame's body cannot be used.
+//! The errors of parsing a frame's body.
 
 use flatbuffers::{Follow, InvalidFlatbuffer, Verifiable, VerifierOptions};
 use sunstar_base::limits::ADDRESS_MAX;

@@ -83,8 +83,8 @@ impl<'a> FlatTable<'a> {
         &self,
         field: VOffsetT,
     ) -> Result<Option<&'a [[u8; SIZE]]>, WireError> {
-        let Some(place) = self.field_offset(field) else { return Ok(None) };
-        self.elements(place).map(Some).ok_or_else(|| malformed_error("a vector leads out of it"))
+        let Some(offset) = self.field_offset(field) else { return Ok(None) };
+        self.elements(offset).map(Some).ok_or_else(|| malformed_error("a vector leads out of it"))
     }
 
     /// Reads a vector that the schema requires.
@@ -112,22 +112,22 @@ impl<'a> FlatTable<'a> {
 
     #[inline]
     fn scalar_bytes<const SIZE: usize>(&self, field: VOffsetT) -> Result<[u8; SIZE], WireError> {
-        let Some(place) = self.field_offset(field) else { return Ok([0; SIZE]) };
-        bytes_at(self.table_bytes, place)
+        let Some(offset) = self.field_offset(field) else { return Ok([0; SIZE]) };
+        bytes_at(self.table_bytes, offset)
             .ok_or_else(|| malformed_error("a number leads out of its table"))
     }
 
     /// Returns a field's offset in the table, if it is present.
     #[inline]
     fn field_offset(&self, field: VOffsetT) -> Option<usize> {
-        let place = u16::from_le_bytes(bytes_at(self.vtable, usize::from(field))?);
-        (place != 0).then_some(usize::from(place))
+        let offset = u16::from_le_bytes(bytes_at(self.vtable, usize::from(field))?);
+        (offset != 0).then_some(usize::from(offset))
     }
 
     #[inline]
-    fn elements<const SIZE: usize>(&self, place: usize) -> Option<&'a [[u8; SIZE]]> {
-        let offset = u32::from_le_bytes(bytes_at(self.table_bytes, place)?) as usize;
-        let start = self.start + place + offset;
+    fn elements<const SIZE: usize>(&self, at: usize) -> Option<&'a [[u8; SIZE]]> {
+        let offset = u32::from_le_bytes(bytes_at(self.table_bytes, at)?) as usize;
+        let start = self.start + at + offset;
         let count = u32::from_le_bytes(bytes_at(self.body, start)?) as usize;
         let elements =
             self.body.get(start + VECTOR_COUNT_BYTES..)?.get(..count.checked_mul(SIZE)?)?;
@@ -170,13 +170,13 @@ impl<'a> Field<'a> {
 ///
 /// # Panics
 /// As [`append_frame`](super::frame::append_frame).
-pub(super) fn append_flat<const FIELDS: usize>(
+pub(super) fn append_flat_frame<const FIELDS: usize>(
     kind: FrameKind,
     fields: &[Field<'_>; FIELDS],
     out: &mut Vec<u8>,
 ) {
     const { assert!(FIELDS <= FIELDS_MAX) };
-    append_with(kind, out, |out| write_flat(fields, out));
+    append_with(kind, out, |out| write_flat_body(fields, out));
 }
 
 /// Overwrites `out` with a frame up to the elements of its last vector, which must be given with a count but no bytes.
@@ -185,12 +185,12 @@ pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], ou
     const { assert!(FIELDS <= FIELDS_MAX) };
     out.clear();
     out.extend_from_slice(&[0; HEADER_LEN]);
-    write_flat(fields, out);
+    write_flat_body(fields, out);
     out.pop();
 }
 
 /// Appends a body with these fields to `out`, whose length must be a multiple of eight.
-fn write_flat<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
+fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
     let body = out.len();
     let vtable = 2 * size_of::<VOffsetT>() + FIELDS * size_of::<VOffsetT>();
     let start = offset_before_boundary(ROOT_OFFSET_BYTES + vtable);
@@ -260,10 +260,10 @@ fn set_field<const SIZE: usize>(
     next: &mut usize,
     value: [u8; SIZE],
 ) -> usize {
-    let place = *next;
-    put(head, start + place, value);
+    let offset = *next;
+    put(head, start + offset, value);
     *next += SIZE;
-    place
+    offset
 }
 
 #[inline]
@@ -281,8 +281,8 @@ fn u16_bytes(number: usize) -> [u8; 2] {
     u16::try_from(number).expect("a table has some bytes").to_le_bytes()
 }
 
-fn malformed_error(how: &str) -> WireError {
-    WireError::Malformed(how.into())
+fn malformed_error(reason: &str) -> WireError {
+    WireError::Malformed(reason.into())
 }
 
 /// Bytes of the offset that a body begins with.
@@ -330,7 +330,7 @@ mod tests {
                     Field::bytes(&data),
                     Field::U8(atomic.into()),
                 ];
-                append_flat(FrameKind::Write, &fields, out);
+                append_flat_frame(FrameKind::Write, &fields, out);
             });
             let body = sole_frame(&frame).body;
             let write = verified_root::<schema::Write<'_>>(body).expect("written to the format");

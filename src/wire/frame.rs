@@ -119,7 +119,7 @@ impl<'a> Frame<'a> {
 
 /// The result of scanning a buffer for its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scanned<'a> {
+pub enum FrameScan<'a> {
     /// The buffer holds only a part of a frame.
     Incomplete {
         /// The buffer length that the next scan needs: the size of the header, or of the whole frame.
@@ -163,20 +163,20 @@ pub enum FrameError {
 ///
 /// # Errors
 /// If the buffer cannot begin with an intact frame whose body has at most `body_max` bytes.
-pub fn scan_frame(buffer: &[u8], body_max: usize) -> Result<Scanned<'_>, FrameError> {
+pub fn scan_frame(buffer: &[u8], body_max: usize) -> Result<FrameScan<'_>, FrameError> {
     if buffer.as_ptr().align_offset(ALIGNMENT) != 0 {
         return Err(FrameError::Misaligned);
     }
     let Some(bytes) = buffer.first_chunk::<HEADER_LEN>() else {
-        return Ok(Scanned::Incomplete { needed: HEADER_LEN });
+        return Ok(FrameScan::Incomplete { needed: HEADER_LEN });
     };
     let header = Header::read(bytes);
     let kind = header.check(bytes, body_max)?;
     let Some(frame) = header.frame(kind, buffer) else {
-        return Ok(Scanned::Incomplete { needed: header.frame_length() });
+        return Ok(FrameScan::Incomplete { needed: header.frame_length() });
     };
     if crc32c(&frame.bytes[HEADER_LEN..]) == header.body_crc {
-        Ok(Scanned::Frame(frame))
+        Ok(FrameScan::Frame(frame))
     } else {
         Err(FrameError::BadChecksum)
     }

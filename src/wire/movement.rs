@@ -149,11 +149,12 @@ mod tests {
         let (slot, name) = (Slot::new(7).expect("a slot"), Index(11));
         let (gained, lost) =
             (vec![slot_range(0, 3, 2), slot_range(9, 9, 3)], vec![slot_range(4, 8, 1)]);
-        let award = SlotAssignment { epoch: 8, round: 5, halt_index: name, slots: gained.clone() };
+        let assignment =
+            SlotAssignment { epoch: 8, round: 5, halt_index: name, slots: gained.clone() };
         let orders = [
             Order::Recovered { lost_groups: vec![GroupId(2), GroupId(7)] },
             Order::Halt { round: 5 },
-            Order::Settle(award.clone()),
+            Order::Settle(assignment.clone()),
             Order::Reconcile {
                 epoch: 9,
                 map: b"map",
@@ -199,7 +200,7 @@ mod tests {
         let ranges = states.into_iter().zip([0, 2, 7, 9]).map(holding).collect();
         let messages = [
             Message::Census { round: 5 },
-            Message::Award(award),
+            Message::Award(assignment),
             Message::Inventory(InventoryReport {
                 group,
                 epoch: 4,

@@ -5,13 +5,13 @@
 
 mod batch_builder;
 mod batch_view;
+mod memory;
 mod packed;
-mod room;
 
 pub use batch_builder::{AppendHead, PeerBatchBuilder};
 pub use batch_view::{Messages, PeerBatchView, parse_peer_batch};
+pub use memory::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
 pub use packed::Entries;
-pub use room::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
 
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
@@ -59,7 +59,7 @@ pub struct SharedEntry {
     pub term: Term,
     /// The group's log time.
     pub timestamp: u64,
-    /// See [`PeerEntry::kind`].
+    /// The entry type: command, no-op or configuration, numbered as in [`PeerEntry::kind`].
     pub kind: u8,
     /// The entry's opaque bytes.
     pub payload: Bytes,
@@ -327,7 +327,7 @@ pub struct UsersMessage<'a> {
 
 /// The cluster versions that one core reports to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Versions {
+pub struct PeerVersions {
     /// The newest version that the sender's release supports, or its configured maximum.
     pub newest: ClusterVersion,
     /// The highest version that the sender knows to be in force.

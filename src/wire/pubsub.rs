@@ -34,7 +34,7 @@ impl Kind {
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 }
 
-/// The value of `notify-keyspace-events`. The greater of two values wins.
+/// A timestamped value of `notify-keyspace-events`. Of two values, the one that was set later wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Notifications {
     /// When the value was set, in microseconds since 1970; zero if never.
@@ -46,7 +46,7 @@ pub struct Notifications {
 }
 
 impl Notifications {
-    /// Returns the value in this version of the cluster's settings, if any. It wins over every value that was not stored.
+    /// Reads `notify-keyspace-events` from the cluster's stored settings, if set. It overrides every unstored value.
     pub fn from_settings(version: u64, settings: &ClusterSettings) -> Option<Self> {
         let letters = settings.get(KEYSPACE_EVENTS)?.bytes().filter(u8::is_ascii);
         Some(Self {
@@ -98,7 +98,7 @@ pub enum Request<'a> {
     /// Count this channel's subscribers.
     CountSubscribers(Kind, &'a [u8]),
     /// List the names that have subscribers and match this pattern.
-    List(Kind, &'a [u8]),
+    ListChannels(Kind, &'a [u8]),
     /// Adopt this value of `notify-keyspace-events`.
     Configure(Notifications),
     /// Reports that requests were dropped. Holds the age of the last dropped request.
@@ -123,10 +123,10 @@ pub struct Batch {
 
 /// The answer to one request, of one gateway or the sum of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct PubSubReply {
     /// The number of receivers or subscribers.
-    pub count: u32,
-    /// The channel names for [`Request::List`], or the output of a forwarded command such as `CLIENT LIST`.
+    pub match_count: u32,
+    /// The channel names for [`Request::ListChannels`], or the output of a forwarded command such as `CLIENT LIST`.
     pub names: BTreeSet<Vec<u8>>,
     /// Whether names were omitted because they exceed [`NAMES_BYTES_MAX`].
     pub is_partial: bool,
@@ -147,12 +147,12 @@ pub enum Packet {
     /// A batch of requests.
     Batch(BatchId, Batch),
     /// The responses to a batch, in order. Missing ones count as empty.
-    Ack(BatchId, Vec<Answer>),
+    Ack(BatchId, Vec<PubSubReply>),
 }
 
 /// Which nodes' gateways get a batch. The submitter's node always does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
+pub enum Recipients {
     /// Only the submitter's node.
     Node,
     /// The members of this group.
@@ -165,9 +165,9 @@ pub enum Audience {
 #[derive(Debug)]
 pub enum ToBroker {
     /// Sends a batch of requests to these nodes' gateways. The number is a ticket, which the response echoes.
-    Submit(u64, Audience, Batch),
+    Submit(u64, Recipients, Batch),
     /// The answers to [`ToGateway::ServeBatch`].
-    BatchServed(BatchId, Vec<Answer>),
+    BatchServed(BatchId, Vec<PubSubReply>),
 }
 
 /// A message from a broker to its core's gateway.
@@ -176,7 +176,7 @@ pub enum ToGateway {
     /// Requests for the gateway to serve. No more follow until they are answered.
     ServeBatch(BatchId, Batch),
     /// The result of the batch with this ticket: for each request, the merged responses of all gateways.
-    BatchDone(u64, Vec<Answer>),
+    BatchDone(u64, Vec<PubSubReply>),
     /// The batch with this ticket was not executed, because the cluster version is too old.
     Refused(u64),
 }
@@ -205,7 +205,7 @@ impl Batch {
         match request {
             Request::Publish(kind, channel, message) => named(0, kind, &[channel, message]),
             Request::CountSubscribers(kind, channel) => named(1, kind, &[channel]),
-            Request::List(kind, pattern) => named(2, kind, &[pattern]),
+            Request::ListChannels(kind, pattern) => named(2, kind, &[pattern]),
             Request::Configure(Notifications { set_at, classes, to_all_nodes }) => {
                 out.extend([3, to_all_nodes.into()]);
                 out.extend(set_at.to_le_bytes());
@@ -226,9 +226,9 @@ impl Batch {
                 out.extend(offset.to_le_bytes());
                 push_blob(out, bytes);
             }
-            Request::Command(asker, command) => {
+            Request::Command(caller, command) => {
                 out.push(7);
-                out.extend(asker.to_le_bytes());
+                out.extend(caller.to_le_bytes());
                 push_blob(out, command);
             }
             Request::SetFilter(core, interest) => {
@@ -300,30 +300,30 @@ impl BatchId {
     }
 }
 
-impl Answer {
+impl PubSubReply {
     /// Adds another gateway's answer to the same request.
     pub fn add(&mut self, other: Self) {
-        self.count = self.count.saturating_add(other.count);
+        self.match_count = self.match_count.saturating_add(other.match_count);
         self.names.extend(other.names);
         self.is_partial |= other.is_partial;
     }
 
-    /// Encodes the response. Its names are omitted if they exceed the `room` bytes that remain.
-    fn write(&self, room: &mut usize, out: &mut Vec<u8>) {
+    /// Encodes the response. Its names are omitted if they exceed the `remaining` bytes.
+    fn write(&self, remaining: &mut usize, out: &mut Vec<u8>) {
         let size = self.names.iter().map(|name| size_of::<u32>() + name.len()).sum();
-        let left = room.checked_sub(size).filter(|_| !self.is_partial);
-        out.extend(self.count.to_le_bytes());
+        let left = remaining.checked_sub(size).filter(|_| !self.is_partial);
+        out.extend(self.match_count.to_le_bytes());
         let Some(left) = left else { return out.extend(u32::MAX.to_le_bytes()) };
-        *room = left;
+        *remaining = left;
         out.extend(u32::try_from(self.names.len()).expect("they fit the room").to_le_bytes());
         self.names.iter().for_each(|name| push_blob(out, name));
     }
 
     fn read(fields: &mut FieldReader<'_>) -> Result<Self, WireError> {
-        let (count, names) = (fields.u32()?, fields.u32()?);
+        let (match_count, names) = (fields.u32()?, fields.u32()?);
         let is_partial = names == u32::MAX;
         let names = (0..if is_partial { 0 } else { names }).map(|_| fields.blob().map(Vec::from));
-        Ok(Self { count, names: names.collect::<Result<_, _>>()?, is_partial })
+        Ok(Self { match_count, names: names.collect::<Result<_, _>>()?, is_partial })
     }
 }
 
@@ -333,10 +333,12 @@ impl Packet {
         let (Self::Batch(id, _) | Self::Ack(id, _)) = self;
         let mut out = vec![matches!(self, Self::Ack(..)).into()];
         id.write(&mut out);
-        let mut room = NAMES_BYTES_MAX;
+        let mut remaining = NAMES_BYTES_MAX;
         match self {
             Self::Batch(_, batch) => out.extend_from_slice(&batch.bytes),
-            Self::Ack(_, answers) => answers.iter().for_each(|it| it.write(&mut room, &mut out)),
+            Self::Ack(_, answers) => {
+                answers.iter().for_each(|it| it.write(&mut remaining, &mut out))
+            }
         }
         out
     }
@@ -350,7 +352,7 @@ impl Packet {
         let (tag, id) = (fields.u8()?, BatchId::read(&mut fields)?);
         match tag {
             0 => Ok(Self::Batch(id, read_all(fields, read_request)?)),
-            1 => Ok(Self::Ack(id, read_all(fields, Answer::read)?)),
+            1 => Ok(Self::Ack(id, read_all(fields, PubSubReply::read)?)),
             _ => Err(unknown_tag("packet", tag)),
         }
     }
@@ -369,7 +371,7 @@ fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireErr
     Ok(match fields.u8()? {
         0 => Request::Publish(kind(fields.u8()?)?, fields.blob()?, fields.blob()?),
         1 => Request::CountSubscribers(kind(fields.u8()?)?, fields.blob()?),
-        2 => Request::List(kind(fields.u8()?)?, fields.blob()?),
+        2 => Request::ListChannels(kind(fields.u8()?)?, fields.blob()?),
         3 => Request::Configure(Notifications {
             to_all_nodes: fields.u8()? != 0,
             set_at: fields.u64()?,
@@ -409,7 +411,7 @@ mod tests {
         for request in [
             Request::Publish(Kind::Shard, b"", b"message"),
             Request::CountSubscribers(Kind::Channel, b"news"),
-            Request::List(Kind::Pattern, b"*"),
+            Request::ListChannels(Kind::Pattern, b"*"),
             Request::Configure(Notifications { set_at: 3, classes, to_all_nodes: true }),
             Request::MessagesLost(Micros(4)),
             Request::Begin(BATCH_ID, Kind::Channel, b"news", 5 << 20),
@@ -427,10 +429,11 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_says_which_names_did_not_fit() {
-        let answer = |size| Answer { count: 7, names: [vec![0; size]].into(), is_partial: false };
+        let answer =
+            |size| PubSubReply { match_count: 7, names: [vec![0; size]].into(), is_partial: false };
         let half = || answer(NAMES_BYTES_MAX / 2);
         let bytes = Packet::Ack(BATCH_ID, vec![half(), half(), answer(1)]).encode();
-        let partial = Answer { count: 7, is_partial: true, ..Answer::default() };
+        let partial = PubSubReply { match_count: 7, is_partial: true, ..PubSubReply::default() };
         let expected = Packet::Ack(BATCH_ID, vec![half(), partial, answer(1)]);
         assert!(Packet::parse(&bytes) == Ok(expected));
     }

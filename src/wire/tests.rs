@@ -13,7 +13,7 @@ use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status,
 };
-use super::frame::{Frame, FrameKind, Scanned, scan_frame};
+use super::frame::{Frame, FrameKind, FrameScan, scan_frame};
 use super::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping, Replaced,
 };
@@ -24,7 +24,7 @@ use super::peer::{
 };
 
 pub(super) fn sole_frame(buffer: &AlignedBuf) -> Frame<'_> {
-    let Ok(Scanned::Frame(frame)) = scan_frame(buffer, PEER_FRAME_BODY_MAX) else {
+    let Ok(FrameScan::Frame(frame)) = scan_frame(buffer, PEER_FRAME_BODY_MAX) else {
         panic!("no frame in {buffer:?}")
     };
     assert_eq!(frame.bytes.len(), buffer.len(), "one frame only");
@@ -70,7 +70,8 @@ pub(super) fn sample_map() -> ClusterView {
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
-    let ask = Reserve { number: 1, size: 2, least: 3, needed: 4, desired: 5, ..Reserve::default() };
+    let reserve =
+        Reserve { number: 1, size: 2, least: 3, needed: 4, desired: 5, ..Reserve::default() };
     let ranks = &[8; 16];
     let report =
         MemoryMessage::Report { number: 3, data: 4, unsure: 5, evictable: 6, spared: 7, ranks };
@@ -78,9 +79,9 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let offer =
         |verdict| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, verdict, memory: 3 });
     vec![
-        PeerBody::Room(MemoryMessage::Ask(ask)),
-        PeerBody::Room(MemoryMessage::Ask(Reserve { fence: Some(last_index), ..ask })),
-        PeerBody::Room(MemoryMessage::Ask(Reserve { no_eviction: true, ..ask })),
+        PeerBody::Room(MemoryMessage::Ask(reserve)),
+        PeerBody::Room(MemoryMessage::Ask(Reserve { fence: Some(last_index), ..reserve })),
+        PeerBody::Room(MemoryMessage::Ask(Reserve { no_eviction: true, ..reserve })),
         PeerBody::Room(offer(ReservationStatus::Enough)),
         PeerBody::Room(offer(ReservationStatus::Pending)),
         PeerBody::Room(offer(ReservationStatus::Exhausted)),
@@ -288,7 +289,7 @@ fn sample_frames() -> Vec<AlignedBuf> {
     frames.push(encode_aligned(|out| {
         BackupRequest { request: 1, group, backup_id: 2, step }.encode(out);
     }));
-    // Use no sponsors (reserving nodes): they fill the rest of the body, so a truncated list would go undetected.
+    // List no memory reservations: they fill the rest of the body, so a truncated list would go undetected.
     frames.push(encode_aligned(|out| {
         encode_allowance(9, OnFull::Reject, None, std::iter::empty(), out);
     }));
@@ -382,7 +383,10 @@ fn a_frame_is_incomplete_until_its_last_byte() {
         for length in 0..sample.len() {
             let part = AlignedBuf::copy_of(&sample[..length]);
             let needed = if length < 16 { 16 } else { sample.len() };
-            assert_eq!(scan_frame(&part, PEER_FRAME_BODY_MAX), Ok(Scanned::Incomplete { needed }));
+            assert_eq!(
+                scan_frame(&part, PEER_FRAME_BODY_MAX),
+                Ok(FrameScan::Incomplete { needed })
+            );
         }
     }
 }
@@ -391,12 +395,12 @@ fn a_frame_is_incomplete_until_its_last_byte() {
 fn a_truncated_body_is_rejected_or_parses_identically() {
     for sample in sample_frames() {
         let whole = sole_frame(&sample);
-        let said = describe_frame(&whole).expect("an honest frame");
+        let expected = describe_frame(&whole).expect("an honest frame");
         for length in 0..whole.body.len() {
             let cut = Frame { body: &whole.body[..length], ..whole };
             if let Ok(read) = describe_frame(&cut) {
                 // Only unreferenced bytes may be missing, such as the zero after a byte vector.
-                assert_eq!(read, said, "cut to {length} of {}", whole.body.len());
+                assert_eq!(read, expected, "cut to {length} of {}", whole.body.len());
                 assert!(whole.body[length..].iter().all(|&byte| byte == 0));
             }
         }
@@ -412,13 +416,14 @@ fn a_body_of_any_content_is_read_or_refused() {
         let whole = sole_frame(&sample);
         let mut body = AlignedBuf::copy_of(whole.body);
         for position in 0..body.len() {
-            let honest = body[position];
-            for byte in [0, 1, 0x7f, 0x80, 0xff, honest ^ 4, honest.wrapping_add(8), random.u8(..)]
+            let original = body[position];
+            for byte in
+                [0, 1, 0x7f, 0x80, 0xff, original ^ 4, original.wrapping_add(8), random.u8(..)]
             {
                 body.as_mut_slice()[position] = byte;
                 refused += usize::from(describe_frame(&Frame { body: &body, ..whole }).is_err());
             }
-            body.as_mut_slice()[position] = honest;
+            body.as_mut_slice()[position] = original;
         }
         for _ in 0..sunstar_testbed::extent(200, 2_000) {
             let mut body = AlignedBuf::copy_of(whole.body);
@@ -440,7 +445,7 @@ fn random_bytes_are_rejected() {
         let noise: Vec<u8> = (0..random.usize(..200)).map(|_| random.u8(..)).collect();
         let noise = AlignedBuf::copy_of(&noise);
         let found = scan_frame(&noise, PEER_FRAME_BODY_MAX);
-        assert!(!matches!(found, Ok(Scanned::Frame(_))), "{found:?}");
+        assert!(!matches!(found, Ok(FrameScan::Frame(_))), "{found:?}");
         let whole = sole_frame(&samples[random.usize(..samples.len())]);
         let _ = describe_frame(&Frame { body: &noise, ..whole });
     }

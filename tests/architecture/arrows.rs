@@ -137,7 +137,7 @@ const RESTRICTIONS: &[Restriction] = &[
             "load",
             "raft_server/io",
             // Calls from other threads.
-            "raft_server/driver/inlet.rs",
+            "raft_server/driver/remote_calls.rs",
             // With the feature `planted-bugs` only: which mistake to make.
             "base/planted.rs",
         ],

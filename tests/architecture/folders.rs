@@ -32,7 +32,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "cross",
             "transactions",
             "scripts",
-            "rehearsal",
+            "trial_run",
             "entry",
         ],
     ),

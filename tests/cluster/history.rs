@@ -5,7 +5,7 @@ use std::io::BufReader;
 
 use sunstar::base::Micros;
 use sunstar::client::Options;
-use sunstar::history::{Finding, History, check};
+use sunstar::history::{CheckReport, History, check};
 use sunstar::load::{self, LoadOptions, Protocol, Report, Workload};
 use sunstar_testbed::Cluster;
 
@@ -35,7 +35,7 @@ fn what_clients_of_redis_see_of_it_is_linearizable_too() {
 }
 
 /// Kills a leader under such a load, and starts it again.
-fn load_and_check(cluster: &mut Cluster, options: LoadOptions) -> (Report, Vec<Finding>) {
+fn load_and_check(cluster: &mut Cluster, options: LoadOptions) -> (Report, Vec<CheckReport>) {
     let path = cluster.directory().join("history");
     let options = LoadOptions {
         workload: Workload::Mixed,

@@ -350,7 +350,7 @@ impl Door {
         }
         if let Some(bytes) = self.cluster.replies.remove(&ConnectionId(BARRIERS + at.0)) {
             for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
-                gateway.barrier_answered(&parse_reply(&frame).expect("a reply").head);
+                gateway.on_barrier_reply(&parse_reply(&frame).expect("a reply").head);
             }
         }
         gateway.on_keys_changed(self.cluster.changes.remove(&at).unwrap_or_default());
@@ -412,7 +412,7 @@ impl Door {
                 Output::PauseKeyRemoval { until } => {
                     self.cluster.step(at, Input::ClientsPaused { until });
                 }
-                Output::ReportChanges { enabled } => {
+                Output::ReportKeyChanges { enabled } => {
                     self.cluster.step(at, Input::TrackChanges { enabled });
                 }
                 Output::PubSub(message) => {

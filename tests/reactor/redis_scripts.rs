@@ -91,7 +91,7 @@ fn a_script_is_bound_by_the_rights_of_its_user() {
     let rules = with_keys(&door, "on >pw ~$a &news +@all -@keyspace");
     let edit = Edit::Set(b"u".to_vec(), rules.split(' ').map(Vec::from).collect());
     let (bytes, _) = guard.users().apply(&edit, acl_lookup, [1; 32]).expect("valid rules");
-    guard.update(&UserTable { version: 1, bytes }, Freshness::Current);
+    guard.update_users(&UserTable { version: 1, bytes }, Freshness::Current);
     door.gateway.set_acl(&Rc::new(guard.into()));
     let eval = r#"EVAL "return redis.pcall(unpack(ARGV))" 1"#;
     let lines = format!(

@@ -252,7 +252,7 @@ fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::FaultCounts, u64) {
     assert!(trial.run_until(Micros::from_secs(30), |it| it.outstanding.is_empty()), "{place}");
     let acknowledged = trial.applied.keys().filter(|ticket| !fillers.contains(ticket)).count();
     let steady = trial.run_until(Micros::from_secs(30), |it| it.world.is_steady());
-    assert!(steady, "{place}: {}", trial.world.describe());
+    assert!(steady, "{place}: {}", trial.world.describe_replicas());
     let held: usize = (0..7).map(|key| trial.get(&format!("key{key}")).len()).sum();
     assert!((acknowledged..=begun).contains(&held), "{place}: {acknowledged}, {held}, {begun}");
     (trial.world.fault_totals(), trial.world.trace_hash())
@@ -299,7 +299,7 @@ fn what_cannot_be_repaired_is_replaced() {
 #[test]
 fn every_kind_of_fault_happens_by_itself() {
     for &fault in Fault::ALL {
-        if !fault.is_secondary() {
+        if !fault.is_indirect() {
             // Where there are only as many nodes as replicas, none can be drained.
             let beside = [Fault::AddNode].into_iter().filter(|_| fault == Fault::Drain);
             let (faults, _) = storm(2, &beside.chain([fault]).collect::<Vec<_>>());

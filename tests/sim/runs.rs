@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use sunstar::sim::{Limits, Monitor, Report, has_gateways, run};
+use sunstar::sim::{Limits, Report, RunMonitor, has_gateways, run};
 use sunstar_testbed::extent;
 
 fn run_once(seed: u64) -> Report {
-    run(seed, &Limits::default(), &mut Monitor { trace: false, on_update: &mut |_| {} })
+    run(seed, &Limits::default(), &mut RunMonitor { trace: false, on_update: &mut |_| {} })
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn redis_clients_meet_all_that_is_checked() {
 
 #[test]
 fn service_goes_on_while_a_fault_lasts() {
-    use sunstar::sim::FaultKind::{Clocks, Disk, Laggard, Link, Loss, Memory, Quorum, Sessions};
+    use sunstar::sim::LastingFault::{Clocks, Disk, Laggard, Link, Loss, Memory, Quorum, Sessions};
     let kinds = [
         (Link, "bridge"),
         (Memory, "crash"),
@@ -58,7 +58,7 @@ fn service_goes_on_while_a_fault_lasts() {
     ];
     for (kind, fault) in kinds.into_iter().step_by(extent(6, 1)) {
         let limits = Limits { siege: Some(kind), ..Limits::default() };
-        let report = run(1, &limits, &mut Monitor { trace: false, on_update: &mut |_| {} });
+        let report = run(1, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
         assert_eq!(report.failure, None, "{kind:?}");
         assert!(report.faults.contains_key(fault) && report.slots_moved > 10, "{report:?}");
         assert!(kind != Laggard || report.map_changes > 200, "{report:?}");
@@ -73,7 +73,7 @@ fn the_shard_map_changes_under_faults_and_every_slot_gets_where_it_belongs() {
     let wanted = ["move", "join", "leave", "add-node", "drain", "crash", "partition", "transfer"];
     // Which faults a seed meets changes with the timing of every message.
     let found = (0..times + 2).any(|seed| {
-        let report = run(seed, &limits, &mut Monitor { trace: false, on_update: &mut |_| {} });
+        let report = run(seed, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
         assert_eq!(report.failure, None, "seed {seed}");
         assert!(report.map_changes >= 40 && report.slots_moved > 1_000, "{report:?}");
         for (fault, count) in report.faults {

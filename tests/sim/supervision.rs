@@ -1,7 +1,7 @@
 //! A cluster spreads over zones, replaces nodes and evens out bytes by itself, while faults go on and histories are checked.
 
 use sunstar::base::Micros;
-use sunstar::sim::{Limits, Monitor, run};
+use sunstar::sim::{Limits, RunMonitor, run};
 
 #[test]
 fn the_steps_that_a_cluster_takes_in_a_storm_lose_nothing() {
@@ -10,7 +10,7 @@ fn the_steps_that_a_cluster_takes_in_a_storm_lose_nothing() {
     // Bytes are evened out only in a calm.
     let faults_until = Some(Micros::from_secs(35));
     let limits = Limits { supervised: true, without, faults_until, ..Limits::default() };
-    let report = run(0, &limits, &mut Monitor { trace: false, on_update: &mut |_| {} });
+    let report = run(0, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
     assert_eq!(report.failure, None);
     let has = |event| report.redis.contains_key(event);
     assert!(has("report while spread over zones"), "{report:?}");
@@ -28,7 +28,7 @@ fn every_group_gets_its_voters_back_when_disks_are_lost_or_return() {
     };
     let mut missing = vec!["node let in", "volume returned after a group put it out"];
     let found = (0..20).any(|seed| {
-        let report = run(seed, &limits, &mut Monitor { trace: false, on_update: &mut |_| {} });
+        let report = run(seed, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
         assert_eq!(report.failure, None, "seed {seed}");
         missing.retain(|&event| !report.redis.contains_key(event));
         missing.is_empty()

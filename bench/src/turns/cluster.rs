@@ -10,7 +10,7 @@ use sunstar::base::{
 use sunstar::placement::{NodeInfo, ShardMap};
 use sunstar::reactor::{Effects, Input, LocalReplies, Reactor, ReactorConfig, Recovered, Reply};
 use sunstar::wal::{SegmentId, WriteId};
-use sunstar::wire::frame::{Frame, Scanned, scan_frame};
+use sunstar::wire::frame::{Frame, FrameScan, scan_frame};
 
 use crate::error::BenchError;
 
@@ -252,7 +252,7 @@ impl Node {
 pub(super) fn for_each_frame(bytes: &[u8], mut handle: impl FnMut(&Frame<'_>)) {
     let mut rest = bytes;
     while !rest.is_empty() {
-        let Ok(Scanned::Frame(frame)) = scan_frame(rest, usize::MAX) else {
+        let Ok(FrameScan::Frame(frame)) = scan_frame(rest, usize::MAX) else {
             unreachable!("what reactors and clients send is whole frames")
         };
         handle(&frame);

@@ -46,31 +46,31 @@ const fn upper_half(number: u128) -> u64 {
 
 /// Returns the decimal digits of a finite positive number, and the last digit's power of ten.
 pub(super) fn decimal_digits(number: f64) -> (u128, i32) {
-    let (exponent, neighbourhood) = rounding_interval(number);
+    let (exponent, interval) = rounding_interval(number);
     let (scale, power) = cached_power_of_ten(exponent);
-    let [low, exact, high] = neighbourhood
-        .map(|it| u128::from(upper_half(u128::from(it) * u128::from(scale.significand))));
+    let [low, exact, high] =
+        interval.map(|it| u128::from(upper_half(u128::from(it) * u128::from(scale.significand))));
     // Narrow the interval by one at each end, because the scaled bounds have rounding errors.
-    let (mut rest, mut room, mut excess) = (high - 1, high - low - 2, high - 1 - exact);
-    let (mut unit, mut place) = (1_000_000_000_u128 << -(exponent + scale.exponent + 64), 9);
+    let (mut rest, mut width, mut excess) = (high - 1, high - low - 2, high - 1 - exact);
+    let (mut unit, mut digit_power) = (1_000_000_000_u128 << -(exponent + scale.exponent + 64), 9);
     let mut digits = 0;
     // Generate digits of the upper bound until the remainder fits between the bounds.
     loop {
         (digits, rest) = (digits * 10 + rest / unit, rest % unit);
-        if rest < room || rest == room && place >= 0 {
+        if rest < width || rest == width && digit_power >= 0 {
             break;
         }
-        if place > 0 {
+        if digit_power > 0 {
             unit /= 10;
         } else {
-            (rest, room, excess) = (rest * 10, room * 10, excess * 10);
+            (rest, width, excess) = (rest * 10, width * 10, excess * 10);
         }
-        place -= 1;
+        digit_power -= 1;
     }
-    while rest + unit <= room && (rest + unit).abs_diff(excess) < rest.abs_diff(excess) {
+    while rest + unit <= width && (rest + unit).abs_diff(excess) < rest.abs_diff(excess) {
         (digits, rest) = (digits - 1, rest + unit);
     }
-    (digits, place - power)
+    (digits, digit_power - power)
 }
 
 /// Returns a shared exponent and the significands of `number`'s rounding interval: `[lower, exact, upper]`.

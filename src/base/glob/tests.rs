@@ -13,7 +13,7 @@ fn case_matters_unless_it_is_ignored() {
 
 #[test]
 fn patterns_match_as_in_redis() {
-    let fitting = [
+    let matching = [
         ("*", ""),
         ("h?llo", "hallo"),
         ("h*llo", "hllo"),
@@ -36,7 +36,7 @@ fn patterns_match_as_in_redis() {
         ("a*b", "a"),
         ("[a", "b"),
     ];
-    assert!(fitting.iter().all(|(pattern, text)| matches(pattern.as_bytes(), text.as_bytes())));
+    assert!(matching.iter().all(|(pattern, text)| matches(pattern.as_bytes(), text.as_bytes())));
     assert!(others.iter().all(|(pattern, text)| !matches(pattern.as_bytes(), text.as_bytes())));
     let long = [b'a'; 2_000];
     assert!(!matches(&[&b"*a".repeat(50)[..], b"b"].concat(), &long));
@@ -59,7 +59,7 @@ fn results_match_the_backtracking_reference() {
 /// Patterns come from repetitive text, so they almost match everywhere and exhaust the naive search.
 #[test]
 fn long_segments_are_found_where_backtracking_finds_them() {
-    let mut fitting = 0;
+    let mut match_count = 0;
     for seed in 0..400 {
         let mut random = fastrand::Rng::with_seed(seed);
         let rarity = random.u32(2..200);
@@ -82,9 +82,9 @@ fn long_segments_are_found_where_backtracking_finds_them() {
         }
         let expected = backtracking_match(&pattern, &text);
         assert_eq!(matches(&pattern, &text), expected, "seed {seed}");
-        fitting += usize::from(expected);
+        match_count += usize::from(expected);
     }
-    assert!((100..350).contains(&fitting), "{fitting}");
+    assert!((100..350).contains(&match_count), "{match_count}");
 }
 
 fn count_steps(pattern: &str, text: &str) -> u64 {

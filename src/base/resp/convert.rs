@@ -58,7 +58,7 @@ impl<'a> Converter<'a> {
                 Token::Verbatim([_, _, _, _, text @ ..])
                 | Token::Double(text)
                 | Token::BigNumber(text) => self.begin_replacement(start).bulk(text),
-                Token::Boolean(truth) => self.begin_replacement(start).boolean(truth),
+                Token::Boolean(value) => self.begin_replacement(start).boolean(value),
                 Token::Null => self.begin_replacement(start).null(),
                 Token::NullArray => self.begin_replacement(start).null_array(),
                 Token::Array(count) => self.convert_values(count, depth + 1)?,

@@ -84,7 +84,7 @@ impl<'a> Line<'a> {
             (b':', text) => Token::Integer(decimal::read(text)?),
             (b',', text) => Token::Double(text),
             (b'(', text) => Token::BigNumber(text),
-            (b'#', [truth @ (b't' | b'f')]) => Token::Boolean(*truth == b't'),
+            (b'#', [value @ (b't' | b'f')]) => Token::Boolean(*value == b't'),
             (b'*', b"-1") => Token::NullArray,
             (b'*', [b'+', text @ ..]) => Token::Pairs(count(text)?),
             (b'%', [b'+', text @ ..]) => Token::NestedMap(count(text)?),

@@ -4,13 +4,14 @@ use std::fmt;
 
 use sunstar_base::{ConnectionId, Sequence, SessionId, Time};
 use sunstar_wire::client::{
-    FLAG_MAY_OVERTAKE, ORDERED, Operation, Request, RequestBuilder, SealedRequest, parse_request,
+    FLAG_MAY_OVERTAKE, FLAG_ORDERED, Operation, Request, RequestBuilder, SealedRequest,
+    parse_request,
 };
 use sunstar_wire::frame::scan_trusted;
 
-use super::fields::Fields;
 use super::planted::{PlantedBug, is_planted};
-use super::stray::{Caller, Unrouted};
+use super::unrouted::{Caller, Unrouted};
+use super::wire_fields::WireFields;
 use crate::api::{Evidence, Options, Place};
 
 /// Commands accumulated for a frame that is not yet sealed.
@@ -37,15 +38,15 @@ impl StagedBatch {
                     || self.builder.data_len() + size > options.frame_bytes_max)
     }
 
-    pub(super) fn push(&mut self, sequence: Sequence, fields: &Fields<'_>, caller: Caller) {
+    pub(super) fn push(&mut self, sequence: Sequence, fields: &WireFields<'_>, caller: Caller) {
         if self.callers.is_empty() {
             self.first_sequence = sequence;
         }
-        let is_apart =
+        let is_new_stream =
             self.callers.last().is_some_and(|last| last.order_stream != caller.order_stream);
         self.callers.push(caller);
-        let Fields { kind, flags, key, value, expected, .. } = *fields;
-        let flags = flags | if is_apart { FLAG_MAY_OVERTAKE } else { 0 };
+        let WireFields { kind, flags, key, value, expected, .. } = *fields;
+        let flags = flags | if is_new_stream { FLAG_MAY_OVERTAKE } else { 0 };
         let operation = Operation { sequence, kind, flags, key, value, expected };
         self.builder.push_with(&operation, fields.tail_length(), |out| fields.write_tail(out));
     }
@@ -120,7 +121,7 @@ impl Batch {
 
 /// Decodes one of this client's frames back into commands. This slow path moves unexecuted commands to another session
 /// or group.
-pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], strays: &mut Vec<Unrouted>) {
+pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], unrouted: &mut Vec<Unrouted>) {
     let frame = scan_trusted(frame.bytes()).expect("a frame of our own encoding");
     let (operations, atomic, is_read) =
         match parse_request(&frame).expect("a frame of our own encoding") {
@@ -130,13 +131,13 @@ pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], strays: &mut
         };
     let fields = operations.map(|operation| {
         let Operation { kind, flags, key, value, expected, .. } = operation;
-        let flags = flags & !(ORDERED | FLAG_MAY_OVERTAKE);
-        Fields { kind, flags, key, value, suffix: None, expected, is_read }
+        let flags = flags & !(FLAG_ORDERED | FLAG_MAY_OVERTAKE);
+        WireFields { kind, flags, key, value, suffix: None, expected, is_read }
     });
     if atomic {
-        strays.push(Unrouted::new(&fields.collect::<Vec<_>>(), callers[0]));
+        unrouted.push(Unrouted::new(&fields.collect::<Vec<_>>(), callers[0]));
     } else {
-        strays
+        unrouted
             .extend(fields.zip(callers).map(|(fields, &caller)| Unrouted::new(&[fields], caller)));
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::stray::Unrouted;
+use super::unrouted::Unrouted;
 use crate::api::{Applied, Completion, Effect, Evidence, Outcome, Rejection};
 
 /// The first of 2^40 tickets (request IDs) reserved for internal requests. Callers count up from 0 or down from the
@@ -21,7 +21,7 @@ pub(super) const fn is_internal_ticket(ticket: u64) -> bool {
 
 /// The outcome of an internal request, such as a step of a chunked transfer.
 #[derive(Debug)]
-pub(super) struct Internal {
+pub(super) struct InternalOutcome {
     pub(super) ticket: u64,
     /// The outcome, with an empty `Applied::value`; the bytes are in `value`.
     pub(super) outcome: Outcome<'static>,
@@ -56,7 +56,7 @@ pub(super) struct Completions {
     awaits_buffer: bool,
     /// The range of the most recently taken value, if it was fetched in chunks.
     long_value: Option<Range<usize>>,
-    pub(super) step_outcomes: Vec<Internal>,
+    pub(super) step_outcomes: Vec<InternalOutcome>,
 }
 
 impl Completions {
@@ -102,7 +102,8 @@ impl Completions {
     /// Queues an outcome without a value.
     pub(super) fn fail(&mut self, ticket: u64, outcome: Outcome<'static>, evidence: Evidence) {
         if is_internal_ticket(ticket) {
-            let step = Internal { ticket, outcome, evidence, value: Vec::new(), command: None };
+            let step =
+                InternalOutcome { ticket, outcome, evidence, value: Vec::new(), command: None };
             return self.step_outcomes.push(step);
         }
         let (range, starts_buffer, chunked) = (0..0, false, false);
@@ -133,7 +134,7 @@ impl Completions {
                 Outcome::Applied(Applied { effect, number, value, place })
             }
             Outcome::Rejected(rejection) => Outcome::Rejected(rejection),
-            Outcome::Unknown(doubt) => Outcome::Unknown(doubt),
+            Outcome::Unknown(reason) => Outcome::Unknown(reason),
         };
         let Evidence { session, sequence, place, atomic } = *evidence;
         self.rows.pop_front();

@@ -8,7 +8,7 @@ use super::batch::Batch;
 use crate::api::Credentials;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum LinkPurpose {
     MapFetch,
     /// The connection carries commands for all groups that this server core hosts or relays to.
     Commands(PeerCore),
@@ -28,7 +28,7 @@ pub(super) const IDLE_TIMEOUT: Micros = Micros::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Link {
-    pub(super) purpose: Purpose,
+    pub(super) purpose: LinkPurpose,
     /// The group that the connection was opened for, sent in the hello. Zero if none.
     pub(super) group: GroupId,
     pub(super) phase: LinkPhase,
@@ -61,7 +61,12 @@ pub(super) struct FrameRef {
 }
 
 impl Link {
-    pub(super) fn new(purpose: Purpose, group: GroupId, opened_at: Time, deadline: Time) -> Self {
+    pub(super) fn new(
+        purpose: LinkPurpose,
+        group: GroupId,
+        opened_at: Time,
+        deadline: Time,
+    ) -> Self {
         Self {
             purpose,
             group,
@@ -90,17 +95,17 @@ impl Link {
     /// Completes the handshake and records the core that the server reported. Returns false if `node` is not the
     /// intended node.
     pub(super) fn finish_handshake(&mut self, node: NodeId, core: CoreId) -> bool {
-        if let Purpose::Commands(home) = &mut self.purpose {
-            if home.node != node {
+        if let LinkPurpose::Commands(peer_core) = &mut self.purpose {
+            if peer_core.node != node {
                 return false;
             }
-            home.core = core;
+            peer_core.core = core;
         }
         self.phase = LinkPhase::Ready;
         true
     }
 
-    /// Queues a frame of the channel at position `channel`.
+    /// Queues a command frame for sending. `channel` is the index of the group's channel that owns the frame.
     pub(super) fn send(&mut self, batch: &mut Batch, channel: usize) {
         // Even local writes need checksums, because the log stores their frames verbatim.
         if self.frame_refs.is_none() || batch.write_id.is_some() {
@@ -116,7 +121,7 @@ impl Link {
     /// Returns whether the connection is ready and used by a channel, in which case it has no deadline.
     pub(super) fn is_used(&self) -> bool {
         self.phase == LinkPhase::Ready
-            && self.purpose != Purpose::MapFetch
+            && self.purpose != LinkPurpose::MapFetch
             && self.channel_count > 0
     }
 

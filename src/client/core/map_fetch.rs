@@ -3,7 +3,7 @@
 use sunstar_base::{ConnectionId, GroupId, Micros, Time};
 use sunstar_wire::client::encode_map_request;
 
-use super::link::Purpose;
+use super::link::LinkPurpose;
 use super::shared::Shared;
 
 #[derive(Debug, Default)]
@@ -74,7 +74,7 @@ impl MapFetch {
                 routing.addresses.values().nth(at).expect("at < known").clone()
             }
         };
-        self.link = Some(shared.connect(Purpose::MapFetch, GroupId::default(), address));
+        self.link = Some(shared.connect(LinkPurpose::MapFetch, GroupId::default(), address));
     }
 
     pub(super) fn send_request(connection: ConnectionId, shared: &mut Shared) {

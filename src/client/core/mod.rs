@@ -11,34 +11,34 @@
 
 mod action;
 mod batch;
+mod blocked_calls;
 mod channel;
 mod completions;
-mod detours;
-mod fields;
-mod held;
 mod link;
-mod long;
+mod lock_waiters;
+mod long_call;
 mod machine;
 mod map_fetch;
 mod planted;
-mod queued;
+mod redirects;
 mod relay;
 mod routing;
+mod script_sources;
 mod shared;
-mod sources;
-mod stray;
 mod transfer;
+mod unrouted;
+mod wire_fields;
 
 pub use action::Action;
 #[doc(hidden)]
-pub use fields::Tail;
-#[cfg(feature = "tokio")]
-pub(crate) use fields::{Fields, OwnedWireFields, check_batch};
-#[doc(hidden)]
-pub use long::LongCall;
+pub use long_call::LongCall;
 pub use machine::Core;
 #[doc(hidden)]
 pub use planted::PLANTED_BUGS;
 pub use shared::Counters;
 #[doc(hidden)]
-pub use stray::Parked;
+pub use unrouted::Parked;
+#[doc(hidden)]
+pub use wire_fields::Tail;
+#[cfg(feature = "tokio")]
+pub(crate) use wire_fields::{OwnedWireFields, WireFields, check_batch};

@@ -16,7 +16,7 @@ use sunstar_base::{GroupId, NodeId, PeerCore};
 pub(super) struct Relay {
     /// The gateway's node, which it reaches without sockets.
     pub(super) local_node: NodeId,
-    /// A group ID that maps to the relay core. The group need not exist: a hello can select a core only by group.
+    /// A group ID that maps to the relay core, since a handshake selects a core by group. The group need not exist.
     pub(super) group: GroupId,
 }
 

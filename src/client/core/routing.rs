@@ -25,8 +25,9 @@ impl Routing {
     /// The channel of the group that owns `slot`, if any does.
     pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
         let number = slot.number();
-        let run = self.ranges.get(self.ranges.partition_point(|run| run.last_slot < number))?;
-        (run.first_slot <= number).then_some(run.channel)
+        let range =
+            self.ranges.get(self.ranges.partition_point(|range| range.last_slot < number))?;
+        (range.first_slot <= number).then_some(range.channel)
     }
 }
 

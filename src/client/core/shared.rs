@@ -12,13 +12,13 @@ use sunstar_wire::client::{SealedRequest, encode_map_request};
 
 use super::action::Action;
 use super::batch::{Batch, StagedBatch, decode_all};
+use super::blocked_calls::{BlockedCalls, WaitId};
 use super::completions::Completions;
-use super::held::{BlockedCalls, WaitId};
-use super::link::{IDLE_TIMEOUT, Link, LinkPhase, Purpose};
+use super::link::{IDLE_TIMEOUT, Link, LinkPhase, LinkPurpose};
 use super::relay::Relay;
 use super::routing::Routing;
-use super::sources::ScriptSources;
-use super::stray::{Caller, Unrouted};
+use super::script_sources::ScriptSources;
+use super::unrouted::{Caller, Unrouted};
 use crate::api::{Evidence, Options};
 
 /// The state shared by all per-group channels of one client.
@@ -42,7 +42,7 @@ pub(super) struct Shared {
     pub(super) routing: Option<Routing>,
     /// Whether the client needs a newer shard map. Cleared when one arrives.
     pub(super) map_stale: bool,
-    /// When to next refresh the leaders of multi-lane groups.
+    /// When to next refresh the leaders of groups that have several Raft logs (lanes).
     pub(super) leader_refresh_at: Time,
     pub(super) links: VecMap<ConnectionId, Link>,
     /// Each node's core count (at least 1), as reported by shard maps and by the nodes.
@@ -102,7 +102,7 @@ pub struct Counters {
 /// The maximum number of buffers kept for reuse. Any excess is freed.
 const SPARE_BUFFERS_MAX: usize = 64;
 
-/// How often a client that uses groups with several lanes asks who leads them.
+/// How often the client refreshes the leaders of groups that have several Raft logs (lanes).
 pub(super) const LEADER_REFRESH_INTERVAL: Micros = Micros::from_secs(1);
 
 impl Shared {
@@ -195,8 +195,8 @@ impl Shared {
     /// Returns the node that a command connection leads to, or `None` for any other connection.
     pub(super) fn remote_node(&self, connection: ConnectionId) -> Option<NodeId> {
         match self.links.get(&connection)?.purpose {
-            Purpose::Commands(end) => Some(end.node),
-            Purpose::MapFetch => None,
+            LinkPurpose::Commands(end) => Some(end.node),
+            LinkPurpose::MapFetch => None,
         }
     }
 
@@ -220,7 +220,7 @@ impl Shared {
         let Some(relay) = self.relay.filter(|it| it.local_node != node) else { return group };
         let relaying = self.core_of(node, relay.group);
         let direct = self.links.values().find_map(|link| match link.purpose {
-            Purpose::Commands(end) if end.node == node && end != relaying => Some(end),
+            LinkPurpose::Commands(end) if end.node == node && end != relaying => Some(end),
             _ => None,
         });
         if direct.is_none_or(|end| end == self.core_of(node, group)) { group } else { relay.group }
@@ -229,7 +229,7 @@ impl Shared {
     /// Opens a connection to `address`, with `group` in its hello.
     pub(super) fn connect(
         &mut self,
-        purpose: Purpose,
+        purpose: LinkPurpose,
         group: GroupId,
         address: String,
     ) -> ConnectionId {
@@ -248,9 +248,9 @@ impl Shared {
     pub(super) fn acquire_link(&mut self, node: NodeId, group: GroupId) -> Option<ConnectionId> {
         let address = self.routing.as_ref()?.addresses.get(&node)?;
         let group = self.ingress_group(node, group);
-        let purpose = Purpose::Commands(self.core_of(node, group));
-        let standing = self.links.iter().find(|(_, link)| link.purpose == purpose);
-        let connection = match standing {
+        let purpose = LinkPurpose::Commands(self.core_of(node, group));
+        let existing = self.links.iter().find(|(_, link)| link.purpose == purpose);
+        let connection = match existing {
             Some((&connection, _)) => connection,
             None => self.connect(purpose, group, address.clone()),
         };
@@ -260,28 +260,28 @@ impl Shared {
 
     /// Unregisters a channel from a connection, which may already be closed.
     pub(super) fn release_link(&mut self, connection: ConnectionId) {
-        let lingers_until = self.now + IDLE_TIMEOUT;
+        let idle_deadline = self.now + IDLE_TIMEOUT;
         let Some(link) = self.links.get_mut(&connection) else { return };
         assert!(link.channel_count > 0, "{connection} is left by a channel that does not use it");
         link.channel_count -= 1;
         if link.channel_count == 0 && link.phase == LinkPhase::Ready {
-            link.deadline = lingers_until;
-            self.schedule_wakeup(lingers_until);
+            link.deadline = idle_deadline;
+            self.schedule_wakeup(idle_deadline);
         }
     }
 
     /// Returns whether an established connection was opened for `group` or reaches the core that receives its frames.
     pub(super) fn link_serves_group(&self, connection: ConnectionId, group: GroupId) -> bool {
         let Some(link) = self.links.get(&connection) else { return false };
-        let Purpose::Commands(home) = link.purpose else { return false };
-        let entry = self.ingress_group(home.node, group);
-        [group, entry].contains(&link.group) || home == self.core_of(home.node, entry)
+        let LinkPurpose::Commands(peer_core) = link.purpose else { return false };
+        let entry = self.ingress_group(peer_core.node, group);
+        [group, entry].contains(&link.group) || peer_core == self.core_of(peer_core.node, entry)
     }
 
     /// Returns whether the connection has received nothing for `request_timeout`.
     pub(super) fn is_silent(&self, connection: ConnectionId) -> bool {
-        let patience = self.options.request_timeout;
-        self.links.get(&connection).is_some_and(|link| link.last_received_at + patience <= self.now)
+        let timeout = self.options.request_timeout;
+        self.links.get(&connection).is_some_and(|link| link.last_received_at + timeout <= self.now)
     }
 
     /// Closes a connection. Later events for it are ignored.

@@ -7,8 +7,8 @@ use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Handle, Token};
 
 use super::completions::FIRST_INTERNAL_TICKET;
-use super::long::{CommandKind, LongCall};
-use super::stray::Unrouted;
+use super::long_call::{CommandKind, LongCall};
+use super::unrouted::Unrouted;
 use crate::api::Evidence;
 
 /// The maximum chunk size. It limits the delay for the group's other commands to a few milliseconds.

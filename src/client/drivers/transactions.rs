@@ -32,7 +32,7 @@ macro_rules! transactions {
                 &self,
                 mut body: impl FnMut(Transaction<$($runtime)?>) -> F,
             ) -> Result<Committed<T>, E> {
-                let mut retries = Retries::new(self.now(), self.operation_timeout());
+                let mut retries = RetryState::new(self.now(), self.operation_timeout());
                 loop {
                     let (giver, take) = oneshot_cell();
                     let (client, attempt) = (self.clone(), Attempt::default());

@@ -58,14 +58,14 @@ family! {
         { synopsis: "key element ...", keys: &[first(RW_INSERT)], event: Edit(list("rpush")) }
 }
 
-fn move_event(args: &[&[u8]]) -> Event {
+fn move_event(args: &[&[u8]]) -> EventRule {
     let side =
         |at: usize, left, right| list(if is_one_of(args[at], &["LEFT"]) { left } else { right });
     Transfer(side(4, "lpush", "rpush"), side(3, "lpop", "rpop"))
 }
 
 /// Selects the keyspace event of `LMPOP` or `ZMPOP`. Searches backwards, because a key may be named `LEFT` or `MIN`.
-pub(super) fn pop_event(args: &[&[u8]]) -> Event {
+pub(super) fn pop_event(args: &[&[u8]]) -> EventRule {
     let ends = [
         ("LEFT", list("lpop")),
         ("RIGHT", list("rpop")),

@@ -2,14 +2,15 @@
 
 pub(super) use sunstar_base::ClusterVersion;
 
-pub(super) use crate::Event::{
+pub(super) use crate::EventRule::{
     Append, ByHandler, ByOptions, Edit, EditOrNoop, Pair, Rename, Replace, Silent, Store,
     StoreEach, Transfer,
 };
 pub(super) use crate::ScriptMode::{NotAllowed, Runs, RunsAs, UnknownCommand};
 pub(super) use crate::event::{generic, hash, list, set, sorted_set, stream, string};
 pub(super) use crate::{
-    Access, Categories, ChannelArgs, Command, CommandTip, Event, Flags, Id, KeySpec, Risk, Search,
+    Access, Categories, ChannelArgs, Command, CommandTip, EventRule, Flags, Id, KeySpec, Risk,
+    Search,
 };
 
 pub(super) const RO: Access = Access::RO;

@@ -91,7 +91,7 @@ family! {
           keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: Store(sorted_set("zunionstore")) }
 }
 
-fn add_event(args: &[&[u8]]) -> Event {
+fn add_event(args: &[&[u8]]) -> EventRule {
     let other = args[2..].iter().find(|word| !is_one_of(word, &["NX", "XX", "GT", "LT", "CH"]));
     Edit(sorted_set(if other.is_some_and(|word| is_one_of(word, &["INCR"])) {
         "zincr"

@@ -113,7 +113,7 @@ fn delex_access(args: &[&[u8]]) -> Option<Access> {
     (!has_option(args, 2, COMPARISONS)).then_some(RM_DELETE)
 }
 
-fn set_event(args: &[&[u8]]) -> Event {
+fn set_event(args: &[&[u8]]) -> EventRule {
     let mut words = args[3..].iter();
     while let Some(word) = words.next() {
         if is_one_of(word, EXPIRY_OPTIONS) {
@@ -126,18 +126,18 @@ fn set_event(args: &[&[u8]]) -> Event {
     Store(string("set"))
 }
 
-fn msetex_event(args: &[&[u8]]) -> Event {
+fn msetex_event(args: &[&[u8]]) -> EventRule {
     let pairs = Id::MSETEX.command().keys[0].find(args.len(), |at| args[at]).len();
     let expires = has_option(args, 2 + 2 * pairs, EXPIRY_OPTIONS);
     if expires { Pair(string("set"), generic("expire")) } else { StoreEach(string("set")) }
 }
 
-fn increx_event(args: &[&[u8]]) -> Event {
+fn increx_event(args: &[&[u8]]) -> EventRule {
     let added = string(if has_option(args, 2, &["BYFLOAT"]) { "incrbyfloat" } else { "incrby" });
     let always_expires = has_option(args, 2, EXPIRY_OPTIONS) && !has_option(args, 2, &["ENX"]);
-    if always_expires { Pair(added, generic("expire")) } else { Event::StoreTtl(added) }
+    if always_expires { Pair(added, generic("expire")) } else { EventRule::StoreTtl(added) }
 }
 
-fn getex_event(args: &[&[u8]]) -> Event {
+fn getex_event(args: &[&[u8]]) -> EventRule {
     Store(generic(if has_option(args, 2, EXPIRY_OPTIONS) { "expire" } else { "persist" }))
 }

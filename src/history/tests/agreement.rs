@@ -3,17 +3,17 @@
 
 use sunstar_base::Time;
 
-use crate::specification::Execution;
+use crate::specification::ExpectedResult;
 use crate::{
-    Answer, Finding, Outcome, Params, Record, RecordsByKey, Status, check, check_appends,
-    check_counters, check_order, check_replay, check_search, generate,
+    Answer, CheckReport, HistoryParams, Outcome, Record, RecordsByKey, Status, check,
+    check_appends, check_counters, check_order, check_replay, check_search, generate,
 };
 
 const SEARCH_STEPS: u64 = 200_000;
 
-fn random_params(seed: u64) -> Params {
+fn random_params(seed: u64) -> HistoryParams {
     let mut random = fastrand::Rng::with_seed(seed);
-    Params {
+    HistoryParams {
         operations: random.usize(5..120),
         key_count: random.u64(1..9),
         client_count: random.u64(1..8),
@@ -33,7 +33,7 @@ fn generated_histories_pass_all_checks() {
         for finding in run_checks(&records) {
             let passes = finding.contradictions.is_empty();
             assert!(passes, "seed {seed}: {finding}\n{}", render(&records));
-            if finding.undecided > 0 {
+            if finding.undecided_answers > 0 {
                 undecided.push((seed, finding.name));
             }
         }
@@ -42,7 +42,7 @@ fn generated_histories_pass_all_checks() {
 }
 
 /// Runs all checks, with a low step limit for the search.
-fn run_checks(records: &[Record]) -> [Finding; 5] {
+fn run_checks(records: &[Record]) -> [CheckReport; 5] {
     let keys = RecordsByKey::from_records(records);
     [
         check_order(&keys),
@@ -68,7 +68,7 @@ fn changed_answers_are_found_and_the_checks_agree() {
         let keys = RecordsByKey::from_records(&records);
         let [order, replay, search] =
             [check_order(&keys), check_replay(&keys), check_search(&keys, SEARCH_STEPS)];
-        if replay.undecided > 0 || !search.unfinished_keys.is_empty() {
+        if replay.undecided_answers > 0 || !search.unfinished_keys.is_empty() {
             undecided.push(seed);
             continue;
         }
@@ -88,8 +88,8 @@ fn changed_answers_are_found_and_the_checks_agree() {
 fn replay_and_search_agree_on_sequential_histories() {
     let mut found = 0;
     for seed in 0..3_000 {
-        let shape = Params { client_count: 1, unknown_per_mille: 0, ..random_params(seed) };
-        let mut records = generate(&shape);
+        let params = HistoryParams { client_count: 1, unknown_per_mille: 0, ..random_params(seed) };
+        let mut records = generate(&params);
         let mut random = fastrand::Rng::with_seed(!seed);
         for _ in 0..random.u32(..2) {
             change_answer(&mut records, &mut random);
@@ -111,8 +111,11 @@ fn replay_and_search_agree_on_sequential_histories() {
 fn swapped_log_positions_are_detected() {
     let (mut changed, mut found) = (0, 0);
     for seed in 0..2_000 {
-        let mut records =
-            generate(&Params { unknown_per_mille: 0, group_count: 1, ..random_params(seed) });
+        let mut records = generate(&HistoryParams {
+            unknown_per_mille: 0,
+            group_count: 1,
+            ..random_params(seed)
+        });
         let mut random = fastrand::Rng::with_seed(!seed);
         let answered: Vec<usize> =
             (0..records.len()).filter(|&at| records[at].answer().is_some()).collect();
@@ -141,7 +144,7 @@ fn checks_agree_with_brute_force() {
     let (mut right, mut wrong, mut misplaced) = (0, 0, 0);
     for seed in 0..6_000 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let shape = Params {
+        let params = HistoryParams {
             operations: random.usize(2..8),
             key_count: 4,
             client_count: random.u64(2..5),
@@ -151,7 +154,7 @@ fn checks_agree_with_brute_force() {
             rejected_per_mille: 0,
             seed,
         };
-        let mut records = generate(&shape);
+        let mut records = generate(&params);
         // Sometimes move all records to one key, which makes most of these histories invalid.
         let mix = random.bool();
         for record in records.iter_mut().filter(|_| mix) {
@@ -204,7 +207,7 @@ impl BruteForce<'_> {
             {
                 return false;
             }
-            let execution = Execution::compute(&record.operation, held);
+            let execution = ExpectedResult::compute(&record.operation, held);
             let agrees = |answer| execution.matches(&record.operation, held, answer);
             if !record.answer().is_none_or(agrees) {
                 return false;
@@ -238,13 +241,13 @@ impl BruteForce<'_> {
 
 /// Mutates one random answer that reveals something about its key. Returns whether there was one.
 fn change_answer(records: &mut [Record], random: &mut fastrand::Rng) -> bool {
-    let telling = |record: &Record| {
+    let is_informative = |record: &Record| {
         let answer = record.answer()?;
-        let blind = matches!(record.operation, crate::Operation::Put { .. });
-        (!blind && answer.status != Status::CompareFailed).then_some(())
+        let is_blind_write = matches!(record.operation, crate::Operation::Put { .. });
+        (!is_blind_write && answer.status != Status::CompareFailed).then_some(())
     };
     let candidates: Vec<usize> =
-        (0..records.len()).filter(|&at| telling(&records[at]).is_some()).collect();
+        (0..records.len()).filter(|&at| is_informative(&records[at]).is_some()).collect();
     if candidates.is_empty() {
         return false;
     }
@@ -284,6 +287,6 @@ fn render(records: &[Record]) -> String {
 #[test]
 fn equal_seeds_make_equal_histories() {
     assert_eq!(generate(&random_params(5)), generate(&random_params(5)));
-    let findings: Vec<Finding> = check(&generate(&random_params(5)));
+    let findings: Vec<CheckReport> = check(&generate(&random_params(5)));
     assert!(findings[1].checked > 0 && findings[2].checked == findings[1].checked);
 }

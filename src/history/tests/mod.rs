@@ -1,5 +1,5 @@
 //! Tests the checkers on known valid and invalid histories.
 
 mod agreement;
+mod examples;
 mod notation;
-mod verdicts;

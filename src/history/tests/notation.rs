@@ -37,17 +37,17 @@ fn read_line(line: &str) -> Option<Record> {
 }
 
 fn read_outcome(text: &str, operation: &Operation) -> Option<Outcome> {
-    let (said, place) = match text.split_once('@') {
+    let (outcome_text, place) = match text.split_once('@') {
         None => (text.trim(), None),
-        Some((said, place)) => (said.trim(), Some(place.trim())),
+        Some((outcome_text, place)) => (outcome_text.trim(), Some(place.trim())),
     };
     let reason = String::new();
-    match said {
+    match outcome_text {
         "unknown" => return Some(Outcome::Unknown { reason }),
         "rejected" => return Some(Outcome::Rejected { reason }),
         _ => {}
     }
-    let mut words = said.split_whitespace();
+    let mut words = outcome_text.split_whitespace();
     let status = match words.next()? {
         "ok" => Status::Done,
         "not_found" => Status::NotFound,

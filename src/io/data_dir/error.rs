@@ -69,7 +69,7 @@ pub enum DataDirError {
     LegacyLaneLayout {
         /// The data directory.
         path: PathBuf,
-        /// The group with several lanes.
+        /// The group that has several lanes (parallel Raft logs).
         group: GroupId,
     },
     /// The directory holds another cluster's data.

@@ -1,4 +1,4 @@
-//! Durable directories and small files.
+//! Helpers that create directories and replace small files durably.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -13,7 +13,7 @@ use sunstar_wal::{BLOCK, Superblock};
 
 use super::error::{DataDirError, io_error};
 use super::files::{create_directory, read_if_exists, replace_file, sync_directory};
-use super::layout::{Layout, holds_log};
+use super::layout::{DirLayout, holds_log};
 use super::rival::check_no_rival;
 use crate::config::NodeConfig;
 
@@ -143,8 +143,8 @@ impl DataDir {
         self.superblock.segment_bytes
     }
 
-    pub(crate) fn layout(&self) -> Layout {
-        Layout::new(&self.path, self.superblock.generation)
+    pub(crate) fn layout(&self) -> DirLayout {
+        DirLayout::new(&self.path, self.superblock.generation)
     }
 
     /// Stores `superblock` with the next sequence number, which switches to the layout that it
@@ -229,7 +229,7 @@ fn verify_identity(config: &NodeConfig, found: &Superblock) -> Result<(), DataDi
 }
 
 fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
-    let layout = Layout::new(&config.data_dir, 0);
+    let layout = DirLayout::new(&config.data_dir, 0);
     for core in 0..config.core_count() {
         create_directory(&layout.core_dir(core))?;
     }

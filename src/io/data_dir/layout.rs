@@ -20,12 +20,12 @@ use super::files::sync_directory;
 
 /// One numbered generation of the per-core directories in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct DirLayout {
     data_dir: PathBuf,
     number: u32,
 }
 
-impl Layout {
+impl DirLayout {
     pub(crate) fn new(data_dir: &Path, number: u32) -> Self {
         Self { data_dir: data_dir.into(), number }
     }
@@ -71,17 +71,17 @@ impl Layout {
         if others.is_empty() {
             return Ok(());
         }
-        let mut doomed = Vec::new();
+        let mut obsolete = Vec::new();
         for path in others {
             let old = path.with_extension(OLD_EXTENSION);
             if path != old {
                 tracing::info!(path = %path.display(), "removing a layout that does not count");
                 fs::rename(&path, &old).map_err(io_error("rename", &path))?;
             }
-            doomed.push(old);
+            obsolete.push(old);
         }
         sync_directory(&self.data_dir)?;
-        for path in doomed {
+        for path in obsolete {
             fs::remove_dir_all(&path).map_err(io_error("remove", &path))?;
         }
         sync_directory(&self.data_dir)
@@ -105,7 +105,7 @@ impl Layout {
 
 /// Returns the parent of the cores' directories in layout number `layout`.
 pub fn core_root(data_dir: &Path, layout: u32) -> PathBuf {
-    Layout::new(data_dir, layout).root()
+    DirLayout::new(data_dir, layout).root()
 }
 
 /// Returns whether any core directory in any layout is non-empty.
@@ -114,14 +114,14 @@ pub fn core_root(data_dir: &Path, layout: u32) -> PathBuf {
 /// If the file system fails.
 pub(crate) fn holds_log(data_dir: &Path) -> Result<bool, DataDirError> {
     for path in list_subdirs(data_dir)? {
-        let holds = match dir_kind(&path) {
+        let has_log = match dir_kind(&path) {
             Some(DirKind::Core) => {
                 fs::read_dir(&path).map_err(io_error("list", &path))?.next().is_some()
             }
             Some(DirKind::Layout) => holds_log(&path)?,
             Some(DirKind::Obsolete) | None => false,
         };
-        if holds {
+        if has_log {
             return Ok(true);
         }
     }
@@ -192,7 +192,7 @@ mod tests {
             (2, vec!["core-x", "layout-2", "lost"]),
         ] {
             let directory = create_dirs(&ALL_DIRS);
-            Layout::new(directory.path(), number).remove_other_layouts().expect("removed");
+            DirLayout::new(directory.path(), number).remove_other_layouts().expect("removed");
             assert_eq!(remaining_dirs(directory.path()), expected);
         }
     }
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn check_requires_every_core_directory() {
         let directory = create_dirs(&ALL_DIRS);
-        let layout = |number| Layout::new(directory.path(), number);
+        let layout = |number| DirLayout::new(directory.path(), number);
         layout(0).check(2).expect("both are there");
         let error = layout(0).check(3).expect_err("the third is not");
         assert!(error.to_string().contains("core-2"), "{error}");

@@ -11,7 +11,7 @@ use sunstar_base::{CoreId, Micros};
 use sunstar_reactor::ReplayProgress;
 
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct RecoveryProgress {
     core_count: usize,
     loaded_cores: AtomicUsize,
     recovered_cores: AtomicUsize,
@@ -33,7 +33,7 @@ struct CoreReplay {
 /// The share of recovery progress attributed to reading the disk. The rest is for applying the log.
 const READING_PERCENT: u64 = 20;
 
-impl Progress {
+impl RecoveryProgress {
     pub(crate) fn new(core_count: usize) -> Self {
         let core_replays = (0..core_count).map(|_| CoreReplay::default()).collect();
         Self { core_count, core_replays, ..Self::default() }
@@ -155,9 +155,9 @@ impl ProgressReport {
 
     /// Returns the minimum seconds remaining at the current rate; `None` before the first read.
     fn remaining_seconds(&self) -> Option<u64> {
-        let left = self.total_bytes.saturating_sub(self.done_bytes);
+        let remaining = self.total_bytes.saturating_sub(self.done_bytes);
         let micros =
-            u128::from(left) * u128::from(self.elapsed.0) / u128::from(self.done_bytes.max(1));
+            u128::from(remaining) * u128::from(self.elapsed.0) / u128::from(self.done_bytes.max(1));
         (self.done_bytes > 0).then(|| u64::try_from(micros / 1_000_000).unwrap_or(u64::MAX))
     }
 
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn first_start_is_distinguished_from_recovery() {
-        let progress = Progress::new(2);
+        let progress = RecoveryProgress::new(2);
         let text = || progress.report(Micros::from_secs(1)).to_string();
         progress.start_log_creation();
         let expected = "recovering: the disk makes the first segment of the log of 1 of 2 cores";
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn report_shows_completed_and_remaining_work() {
-        let progress = Progress::new(4);
+        let progress = RecoveryProgress::new(4);
         let text = |seconds| progress.report(Micros::from_secs(seconds)).to_string();
         assert_eq!(text(0), "recovering: 0 of 4 cores, 0 of 0 MB, 0 MB/s");
         progress.add_expected(2_048 * MB);

@@ -67,9 +67,9 @@ impl ReadAhead {
     /// # Panics
     /// If called after the last chunk or after an error.
     pub(super) fn next(&mut self) -> io::Result<Chunk> {
-        let began = self.clock.now();
+        let started_at = self.clock.now();
         let content = self.chunks.recv().expect("only as many are asked for as were named");
-        self.wait_time.0 += self.clock.now().since(began).0;
+        self.wait_time.0 += self.clock.now().since(started_at).0;
         content
     }
 
@@ -119,21 +119,22 @@ impl ChunkReader {
         if durably {
             // The process that wrote the file is gone, so nothing changes it after this flush.
             file.sync_data()?;
-            // Without direct I/O, the page cache may still show a write that the disk has failed.
+            // Drop the cached pages: without direct I/O, they may still hold data that the disk failed to write.
             _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
-        let mut left = usize::try_from(file.metadata()?.len()).expect("a file that fits memory");
+        let mut remaining =
+            usize::try_from(file.metadata()?.len()).expect("a file that fits memory");
         loop {
-            let length = left.min(self.bytes_max);
+            let length = remaining.min(self.bytes_max);
             let mut memory = self.free_buffers.try_recv().unwrap_or_default();
             let whole = length.next_multiple_of(BLOCK);
             memory.ensure_len(whole);
             read_exact_aligned(&mut memory[..whole], &mut file, length)?;
-            left -= length;
+            remaining -= length;
             let buffer_recycler = self.recycler.clone();
-            let content = Chunk { memory, length, is_last: left == 0, buffer_recycler };
+            let content = Chunk { memory, length, is_last: remaining == 0, buffer_recycler };
             self.filled_chunks.send(Ok(content)).map_err(|_| StopReason::ConsumerDropped)?;
-            if left == 0 {
+            if remaining == 0 {
                 return Ok(());
             }
         }
@@ -176,10 +177,10 @@ mod tests {
             for &length in &lengths {
                 let (mut found, mut last) = (Vec::new(), false);
                 while !last {
-                    let piece = files.next().expect("it is there");
-                    found.extend_from_slice(&piece);
-                    last = piece.is_last;
-                    assert!(last || piece.len() == bytes_max, "{} bytes", piece.len());
+                    let chunk = files.next().expect("it is there");
+                    found.extend_from_slice(&chunk);
+                    last = chunk.is_last;
+                    assert!(last || chunk.len() == bytes_max, "{} bytes", chunk.len());
                 }
                 assert!(found == content(length), "the file of {length} bytes");
             }
@@ -189,9 +190,9 @@ mod tests {
     #[test]
     fn missing_file_fails_only_when_reached() {
         let directory = sunstar_testbed::machine::directory_on_disk();
-        let there = directory.path().join("there");
-        std::fs::write(&there, b"something").expect("written");
-        let files = vec![there, directory.path().join("missing")];
+        let existing = directory.path().join("there");
+        std::fs::write(&existing, b"something").expect("written");
+        let files = vec![existing, directory.path().join("missing")];
         let mut files = ReadAhead::start(files, BLOCK, false).expect("a thread");
         assert_eq!(&files.next().expect("it is there")[..], b"something");
         let missing = files.next().map(|_| ());

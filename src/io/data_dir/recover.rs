@@ -15,7 +15,7 @@ use sunstar_wal::{
 };
 
 use super::error::{LoadError, RecoverFilesError};
-use super::progress::Progress;
+use super::progress::RecoveryProgress;
 use super::read_ahead::ReadAhead;
 use crate::disk::{
     parse_segment_name, parse_snapshot_name, read_end_mark, segment_name, snapshot_name,
@@ -57,7 +57,7 @@ pub(crate) struct ReadStats {
 pub(crate) fn recover(
     directory: &Path,
     log: LogConfig,
-    progress: &Progress,
+    progress: &RecoveryProgress,
 ) -> Result<RecoveredFiles, RecoverFilesError> {
     let listed = list_core_dir(directory)?;
     // A file renamed just before a process crash may not have a durable directory entry. The node relies on the file
@@ -88,7 +88,7 @@ impl RecoveredFiles {
     pub(crate) fn restore(
         &mut self,
         core: CoreId,
-        progress: &Progress,
+        progress: &RecoveryProgress,
     ) -> Result<Recovered, LoadError> {
         let clock = Clock::start();
         let unread = |source| LoadError::RecoverFiles { core, source };
@@ -100,15 +100,15 @@ impl RecoveredFiles {
             let mut loader = SnapshotLoader::default();
             let mut last = false;
             while !last {
-                let piece = files.next().map_err(io_error(path)).map_err(unread)?;
-                progress.advance(piece.len() as u64);
-                self.stats.bytes += piece.len() as u64;
-                last = piece.is_last;
-                let began = clock.now();
-                loader.feed(&piece);
-                self.stats.snapshot_time.0 += clock.now().since(began).0;
+                let chunk = files.next().map_err(io_error(path)).map_err(unread)?;
+                progress.advance(chunk.len() as u64);
+                self.stats.bytes += chunk.len() as u64;
+                last = chunk.is_last;
+                let started_at = clock.now();
+                loader.feed(&chunk);
+                self.stats.snapshot_time.0 += clock.now().since(started_at).0;
             }
-            let began = clock.now();
+            let started_at = clock.now();
             match loader.finish() {
                 Ok(snapshot) => recovered.snapshots.push(snapshot),
                 Err(RecoverError::DamagedSnapshot(error)) => {
@@ -120,7 +120,7 @@ impl RecoveredFiles {
                     return Err(LoadError::Recover { core, directory, source });
                 }
             }
-            self.stats.snapshot_time.0 += clock.now().since(began).0;
+            self.stats.snapshot_time.0 += clock.now().since(started_at).0;
         }
         self.stats.wait_time.0 += files.wait_time().0;
         Ok(recovered)
@@ -132,7 +132,7 @@ impl RecoveredFiles {
 /// The original stays in place, so that a restart still detects the loss until the log records that the group starts empty.
 fn copy_damaged_snapshot(path: &Path, error: &SnapshotError) -> Result<(), RecoverFilesError> {
     let aside = path.with_extension("snap.damaged");
-    let kept = match fs::copy(path, &aside) {
+    let copy_note = match fs::copy(path, &aside) {
         Err(full) if is_disk_full(&full) => {
             // A partial copy is useless, and the new snapshot needs the disk space.
             let _ = fs::remove_file(&aside);
@@ -141,7 +141,7 @@ fn copy_damaged_snapshot(path: &Path, error: &SnapshotError) -> Result<(), Recov
         copied => copied.map(|_| aside.display().to_string()).map_err(io_error(&aside))?,
     };
     let path = path.display();
-    tracing::warn!(%path, aside = %kept, %error, "a snapshot is damaged: another comes from the leader");
+    tracing::warn!(%path, aside = %copy_note, %error, "a snapshot is damaged: another comes from the leader");
     Ok(())
 }
 
@@ -153,8 +153,8 @@ pub(crate) fn read_log(
     directory: &Path,
     segments: &[SegmentId],
     config: LogConfig,
-    abridgement: PayloadBudget,
-    progress: &Progress,
+    budget: PayloadBudget,
+    progress: &RecoveryProgress,
 ) -> Result<(wal::RecoveredLog, ReadStats), RecoverFilesError> {
     let log_error = |source| RecoverFilesError::Log { directory: directory.into(), source };
     let mark =
@@ -162,11 +162,11 @@ pub(crate) fn read_log(
     if let Some(fault) = mark.fault() {
         tracing::warn!(directory = %directory.display(), "{fault}: it is ignored, and written anew");
     }
-    let mut recovery = Recovery::with_end_mark(config, &mark).with_payload_budget(abridgement);
-    let mut spent = ReadStats::default();
-    feed_segments(directory, segments, &mut recovery, progress, &mut spent)?;
+    let mut recovery = Recovery::with_end_mark(config, &mark).with_payload_budget(budget);
+    let mut stats = ReadStats::default();
+    feed_segments(directory, segments, &mut recovery, progress, &mut stats)?;
     if let Some(mut second) = recovery.salvage_pass() {
-        feed_segments(directory, segments, &mut second, progress, &mut spent)?;
+        feed_segments(directory, segments, &mut second, progress, &mut stats)?;
         recovery = second;
     }
     let log = recovery.finish().map_err(log_error)?;
@@ -174,7 +174,7 @@ pub(crate) fn read_log(
         let directory = directory.display();
         tracing::warn!(%directory, %damage, "the log is damaged: to be repaired from peers");
     }
-    Ok((log, spent))
+    Ok((log, stats))
 }
 
 /// Reads the segments in the log's order, and feeds them to `recovery`.
@@ -182,8 +182,8 @@ fn feed_segments(
     directory: &Path,
     segments: &[SegmentId],
     recovery: &mut Recovery,
-    progress: &Progress,
-    spent: &mut ReadStats,
+    progress: &RecoveryProgress,
+    stats: &mut ReadStats,
 ) -> Result<(), RecoverFilesError> {
     let log_error = |source| RecoverFilesError::Log { directory: directory.into(), source };
     let mut ordered = VecSet::new();
@@ -205,12 +205,12 @@ fn feed_segments(
     for (_, segment, path) in &ordered {
         let content = files.next().map_err(io_error(path))?;
         progress.advance(content.len() as u64);
-        spent.bytes += content.len() as u64;
-        let began = clock.now();
+        stats.bytes += content.len() as u64;
+        let started_at = clock.now();
         recovery.feed_segment(*segment, &content).map_err(log_error)?;
-        spent.log_time.0 += clock.now().since(began).0;
+        stats.log_time.0 += clock.now().since(started_at).0;
     }
-    spent.wait_time.0 += files.wait_time().0;
+    stats.wait_time.0 += files.wait_time().0;
     Ok(())
 }
 

@@ -29,9 +29,9 @@ use sunstar_wal::{BuildStep, LogBuilder, LogConfig, PayloadBudget, RecoveredGrou
 use super::error::{DataDirError, LoadError, RecoverFilesError, io_error};
 use super::files::{create_directory, sync_directory};
 use super::identity::{DataDir, random_nonzero};
-use super::layout::Layout;
+use super::layout::DirLayout;
 use super::offline_log::{create_segment, write_durably};
-use super::progress::Progress;
+use super::progress::RecoveryProgress;
 use super::recover::{list_core_dir, read_log};
 use crate::config::NodeConfig;
 use crate::disk::snapshot_name;
@@ -43,7 +43,7 @@ use crate::disk::snapshot_name;
 pub(crate) fn migrate(
     config: &NodeConfig,
     mut data_dir: DataDir,
-    progress: &Progress,
+    progress: &RecoveryProgress,
 ) -> Result<DataDir, LoadError> {
     if data_dir.superblock().core_mapping != Superblock::CORE_MAPPING {
         if let Some(lane) = config.shard_map.lanes.first() {
@@ -64,17 +64,17 @@ pub(crate) fn migrate(
         segment_bytes = config.segment_bytes,
         "the groups' logs are written anew for other cores or segments"
     );
-    let rehoming = LayoutMigration::plan(config, &data_dir, progress)?;
-    progress.add_expected(rehoming.check_disk_space(&data_dir)?);
-    if let Err(error) = rehoming.write(progress) {
+    let migration = LayoutMigration::plan(config, &data_dir, progress)?;
+    progress.add_expected(migration.check_disk_space(&data_dir)?);
+    if let Err(error) = migration.write(progress) {
         // Free the partial layout's disk space. If this fails, the next start removes it.
         let _ = data_dir.discard_other_layouts();
         return Err(error);
     }
     // If the switch fails, either the old or the new layout may be active, so neither is removed.
-    data_dir.switch_superblock(rehoming.superblock)?;
+    data_dir.switch_superblock(migration.superblock)?;
     data_dir.discard_other_layouts()?;
-    tracing::info!(node = %config.node, groups = rehoming.group_count(), "the groups are at home");
+    tracing::info!(node = %config.node, groups = migration.group_count(), "the groups are at home");
     Ok(data_dir)
 }
 
@@ -86,7 +86,7 @@ struct LayoutMigration {
     /// The new superblock. Its sequence number is assigned when it is stored.
     superblock: Superblock,
     /// The layout that the new superblock names.
-    layout: Layout,
+    layout: DirLayout,
     /// The contents of each core's new directory, by core.
     core_dirs: Vec<NewCoreDir>,
 }
@@ -112,7 +112,7 @@ impl LayoutMigration {
     fn plan(
         config: &NodeConfig,
         data_dir: &DataDir,
-        progress: &Progress,
+        progress: &RecoveryProgress,
     ) -> Result<Self, LoadError> {
         let layout = data_dir.layout().next();
         let superblock = Superblock {
@@ -125,25 +125,25 @@ impl LayoutMigration {
         let empty =
             |core| NewCoreDir::empty(layout.core_dir(core), superblock.log_config(CoreId(core)));
         let mut core_dirs: Vec<NewCoreDir> = (0..config.core_count()).map(empty).collect();
-        let home = |group| usize::from(ShardMap::home_core(group, config.core_count()).0);
+        let home_core = |group| usize::from(ShardMap::home_core(group, config.core_count()).0);
         for core in (0..data_dir.core_count()).map(CoreId) {
             let found = read_core(data_dir, core, progress);
             let mut found = found.map_err(|source| LoadError::RecoverFiles { core, source })?;
             if found.has_unattributed_loss {
                 found.add_unrecorded_groups(config, |group| is_home_core(group, data_dir, core));
             }
-            for (group, its) in found.groups {
-                core_dirs[home(group)].groups.insert(group, its);
+            for (group, group_log) in found.groups {
+                core_dirs[home_core(group)].groups.insert(group, group_log);
             }
             for (group, path, name) in found.snapshots {
-                core_dirs[home(group)].snapshots.push((path, name));
+                core_dirs[home_core(group)].snapshots.push((path, name));
             }
         }
         Ok(Self { superblock, layout, core_dirs })
     }
 
     fn group_count(&self) -> usize {
-        self.core_dirs.iter().map(|home| home.groups.len()).sum()
+        self.core_dirs.iter().map(|dir| dir.groups.len()).sum()
     }
 
     /// Returns how many bytes the new layout takes, if it fits on the disk beside the old one.
@@ -164,11 +164,11 @@ impl LayoutMigration {
         Ok(needed)
     }
 
-    fn write(&self, progress: &Progress) -> Result<(), LoadError> {
+    fn write(&self, progress: &RecoveryProgress) -> Result<(), LoadError> {
         let root = self.layout.root();
         create_directory(&root)?;
-        for home in &self.core_dirs {
-            home.write(progress)?;
+        for core_dir in &self.core_dirs {
+            core_dir.write(progress)?;
         }
         Ok(sync_directory(&root)?)
     }
@@ -189,7 +189,7 @@ impl NewCoreDir {
         self.log_rewrite_steps().filter(|step| matches!(step, BuildStep::Create(_))).count() as u64
     }
 
-    fn write(&self, progress: &Progress) -> Result<(), DataDirError> {
+    fn write(&self, progress: &RecoveryProgress) -> Result<(), DataDirError> {
         create_directory(&self.directory)?;
         for step in self.log_rewrite_steps() {
             match step {
@@ -212,7 +212,7 @@ impl NewCoreDir {
 fn read_core(
     data_dir: &DataDir,
     core: CoreId,
-    progress: &Progress,
+    progress: &RecoveryProgress,
 ) -> Result<OldCoreDir, RecoverFilesError> {
     let directory = data_dir.layout().core_dir(core.0);
     let listed = list_core_dir(&directory)?;

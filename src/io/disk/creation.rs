@@ -70,17 +70,17 @@ impl SegmentCreator {
     pub(super) fn start(directory: &Path, length: u64, bell: &Arc<Notifier>) -> io::Result<Self> {
         let ((mailbox, created_files), directory) = (Mailbox::new(bell), directory.to_owned());
         let worker =
-            Worker::start("segments", move |(segment, pace): (SegmentId, Throttle), stop| {
-                let go_on = |zeroed, took| {
-                    pace.cancel.sleep(pace.pause_after(zeroed, took));
+            Worker::start("segments", move |(segment, throttle): (SegmentId, Throttle), stop| {
+                let keep_going = |zeroed, elapsed| {
+                    throttle.cancel.sleep(throttle.pause_after(zeroed, elapsed));
                     // On shutdown, discard the partly zeroed segment: it would slow the log after a restart.
                     if stop.is_raised() {
                         Err(io::ErrorKind::Interrupted.into())
                     } else {
-                        Ok(!pace.cancel.is_raised())
+                        Ok(!throttle.cancel.is_raised())
                     }
                 };
-                match create_segment(&directory, segment, length, ZERO_CHUNK_BYTES, go_on) {
+                match create_segment(&directory, segment, length, ZERO_CHUNK_BYTES, keep_going) {
                     Ok(file) => mailbox.post(Some(file)),
                     Err(_) if stop.is_raised() => {}
                     Err(error) if is_disk_full(&error) => {
@@ -108,7 +108,7 @@ impl SegmentCreator {
     /// Ends the zeroing of `segment`, and of the segments queued before it.
     pub(super) fn skip_zeroing(&self, segment: SegmentId) {
         let ahead = self.pending.iter().rev().skip_while(|(other, _)| *other != segment);
-        ahead.for_each(|(_, hurry)| hurry.raise());
+        ahead.for_each(|(_, cancel)| cancel.raise());
     }
 
     pub(super) fn poll(&mut self) -> Option<(SegmentId, Option<File>)> {
@@ -121,9 +121,9 @@ impl SegmentCreator {
 impl Throttle {
     /// Returns the pause after a write of zeros, which is zero while zeroing lags behind the log. A segment is
     /// requested when the log has 1.5 segments of space left, so matching the log's rate finishes it in time.
-    fn pause_after(&self, zeroed: u64, took: Micros) -> Micros {
+    fn pause_after(&self, zeroed: u64, elapsed: Micros) -> Micros {
         let is_behind = zeroed < self.log_bytes.load(Ordering::Relaxed) - self.log_bytes_at_start;
-        let pause = Micros(took.0 * ZEROING_PAUSE_FACTOR).min(ZEROING_PAUSE_MAX);
+        let pause = Micros(elapsed.0 * ZEROING_PAUSE_FACTOR).min(ZEROING_PAUSE_MAX);
         if is_behind { Micros(0) } else { pause }
     }
 }
@@ -137,22 +137,22 @@ pub(crate) fn create_first_segment(
 ) -> io::Result<()> {
     let clock = Clock::start();
     let until = clock.now() + STARTUP_ZEROING_TIME;
-    let go_on = |_, _| Ok(is_zeroed && clock.now() < until);
-    create_segment(directory, segment, length, STARTUP_CHUNK_BYTES, go_on).map(drop)
+    let keep_going = |_, _| Ok(is_zeroed && clock.now() < until);
+    create_segment(directory, segment, length, STARTUP_CHUNK_BYTES, keep_going).map(drop)
 }
 
-/// Creates a segment durably, or leaves no file behind. After each write of zeros, `go_on` gets the bytes zeroed so far
-/// and the write's duration, and returns whether to continue.
+/// Creates a segment durably, or leaves no file behind. After each write of zeros, `keep_going` gets the bytes zeroed
+/// so far and the write's duration, and returns whether to continue.
 fn create_segment(
     directory: &Path,
     segment: SegmentId,
     length: u64,
     slice: usize,
-    go_on: impl Fn(u64, Micros) -> io::Result<bool>,
+    keep_going: impl Fn(u64, Micros) -> io::Result<bool>,
 ) -> io::Result<File> {
     let path = directory.join(segment_name(segment));
     let temporary = path.with_extension("log.tmp");
-    if let Err(error) = write_zeroes(&temporary, length, slice, go_on) {
+    if let Err(error) = write_zeroes(&temporary, length, slice, keep_going) {
         // Free the disk space. A leftover temporary file is harmless.
         let _ = fs::remove_file(&temporary);
         return Err(error);
@@ -168,17 +168,18 @@ fn write_zeroes(
     path: &Path,
     length: u64,
     slice: usize,
-    go_on: impl Fn(u64, Micros) -> io::Result<bool>,
+    keep_going: impl Fn(u64, Micros) -> io::Result<bool>,
 ) -> io::Result<()> {
     let file = create_direct(path)?;
     let is_allocated = direct_io::allocate(&file, length)?;
     let (clock, mut zeroes) = (Clock::start(), BlockMemory::default());
     zeroes.ensure_len(slice);
     for offset in (0..length).step_by(slice) {
-        let count = usize::try_from(length - offset).map_or(slice, |left| left.min(slice));
-        let began = clock.now();
+        let count =
+            usize::try_from(length - offset).map_or(slice, |remaining| remaining.min(slice));
+        let started_at = clock.now();
         write_blocks(&file, &zeroes[..count], offset)?;
-        if !go_on(offset + count as u64, clock.now().since(began))? && is_allocated {
+        if !keep_going(offset + count as u64, clock.now().since(started_at))? && is_allocated {
             break;
         }
     }
@@ -192,10 +193,10 @@ mod tests {
     #[test]
     fn zeroing_pauses_unless_it_lags_behind_the_log() {
         let (log_bytes, cancel) = (Arc::new(1_500.into()), CancelFlag::default());
-        let pace = Throttle { log_bytes, log_bytes_at_start: 1_000, cancel };
-        assert_eq!(pace.pause_after(500, Micros(10)), Micros(10 * ZEROING_PAUSE_FACTOR));
-        assert_eq!(pace.pause_after(500, ZEROING_PAUSE_MAX), ZEROING_PAUSE_MAX);
-        assert_eq!(pace.pause_after(499, Micros(10)), Micros(0));
+        let throttle = Throttle { log_bytes, log_bytes_at_start: 1_000, cancel };
+        assert_eq!(throttle.pause_after(500, Micros(10)), Micros(10 * ZEROING_PAUSE_FACTOR));
+        assert_eq!(throttle.pause_after(500, ZEROING_PAUSE_MAX), ZEROING_PAUSE_MAX);
+        assert_eq!(throttle.pause_after(499, Micros(10)), Micros(0));
     }
 
     #[test]

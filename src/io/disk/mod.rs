@@ -12,7 +12,7 @@ mod segments;
 mod snapshots;
 #[cfg(test)]
 pub(crate) mod tests;
-mod timing;
+mod write_timer;
 
 use std::io;
 use std::path::Path;
@@ -32,7 +32,7 @@ use sunstar_wal::{BLOCK, BatchNumber, LogConfig, SegmentId, WriteId};
 use self::removal::remove_gradually;
 use self::segments::OpenSegments;
 use self::snapshots::{SnapshotFiles, SnapshotTask};
-use self::timing::WriteTimer;
+use self::write_timer::WriteTimer;
 use super::system::{BlockMemory, FileIo, Mailbox, Notifier, Ring, Worker, die};
 
 /// The maximum number of read buffers kept for reuse, and the maximum size of each.
@@ -63,20 +63,20 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Opens the `segments` in `directory`. `bell` is signalled when there is a result to [`poll`](Self::poll).
+    /// Opens the `segments` in `directory`. `notifier` is signalled when there is a result to [`poll`](Self::poll).
     pub(super) fn open(
         directory: &Path,
         segment_bytes: u64,
         zeroes_segments: bool,
         segments: &[SegmentId],
-        bell: &Arc<Notifier>,
+        notifier: &Arc<Notifier>,
     ) -> io::Result<Self> {
         // A segment that cannot be opened fails the start, rather than some later write.
         let mut files = OpenSegments::new(directory);
         segments.iter().try_for_each(|&segment| files.get(segment).map(drop))?;
-        let (done, snapshot_results) = Mailbox::new(bell);
+        let (done, snapshot_results) = Mailbox::new(notifier);
         let mut snapshots = SnapshotFiles::new(directory);
-        let place = directory.to_owned();
+        let dir_path = directory.to_owned();
         Ok(Self {
             segment_bytes,
             zeroes_segments,
@@ -85,9 +85,9 @@ impl Disk {
             log_end_file: None,
             queued_file_io: Vec::new(),
             spare_buffers: Vec::new(),
-            segment_creator: SegmentCreator::start(directory, segment_bytes, bell)?,
+            segment_creator: SegmentCreator::start(directory, segment_bytes, notifier)?,
             remover: Worker::start("removal", move |segment, stop| {
-                if let Err(error) = remove_gradually(&place, &segment_name(segment), stop) {
+                if let Err(error) = remove_gradually(&dir_path, &segment_name(segment), stop) {
                     tracing::debug!(%segment, %error, "a spare log segment could not be removed");
                 }
             })?,
@@ -154,7 +154,7 @@ impl Disk {
         self.queued_file_io.drain(..).for_each(|transfer| ring.queue_io(transfer));
     }
 
-    /// Passes the result of a write or read of the log to `take`.
+    /// Converts a completed log read or write into a reactor input, and passes that to `take`.
     pub(super) fn complete(
         &mut self,
         transfer: FileIo,
@@ -187,7 +187,7 @@ impl Disk {
         }
     }
 
-    /// The next result of background work.
+    /// Returns the next result of background disk work, as an input for the reactor.
     pub(super) fn poll(&mut self) -> Option<Input<'static>> {
         if let Some(id) = self.failed_reads.pop() {
             return Some(Input::LogReadDone { id, bytes: &[] });

@@ -43,10 +43,10 @@ fn truncate_gradually(path: &Path, stop: &CancelFlag) -> io::Result<()> {
     while length > CHUNK_BYTES && !stop.is_raised() {
         // Truncate at a block boundary. Otherwise the last block would be read and rewritten.
         length = (length - 1) / CHUNK_BYTES * CHUNK_BYTES;
-        let began = clock.now();
+        let started_at = clock.now();
         file.set_len(length)?;
-        let took = clock.now().since(began);
-        stop.sleep(Micros(took.0 * TRUNCATE_PAUSE_FACTOR));
+        let elapsed = clock.now().since(started_at);
+        stop.sleep(Micros(elapsed.0 * TRUNCATE_PAUSE_FACTOR));
     }
     Ok(())
 }

@@ -59,7 +59,7 @@ impl SnapshotFiles {
         let done = match task {
             SnapshotTask::Write(write) => self.write_or_abort(&write, stop),
             SnapshotTask::Remove(group) => self
-                .remove(|its_group, _| its_group == group, stop)
+                .remove(|file_group, _| file_group == group, stop)
                 .and_then(|()| sync_directory(&self.directory))
                 .map(|()| Input::SnapshotsRemoved { group }),
         };
@@ -102,17 +102,17 @@ impl SnapshotFiles {
         let file =
             self.partial_files.get_mut(&snapshot).expect("a snapshot's first piece is at offset 0");
         let clock = Clock::start();
-        let began = clock.now();
+        let started_at = clock.now();
         file.append(offset, bytes)?;
         if !last {
-            stop.sleep(clock.now().since(began).min(WRITE_PAUSE_MAX));
+            stop.sleep(clock.now().since(started_at).min(WRITE_PAUSE_MAX));
             return Ok(());
         }
         file.finish()?;
         self.partial_files.remove(&snapshot);
         fs::rename(temporary_name(path), path)?;
         sync_directory(&self.directory)?;
-        self.remove(|its_group, its| its_group == group && its != index, stop)
+        self.remove(|file_group, file_index| file_group == group && file_index != index, stop)
     }
 
     /// Removes the snapshots whose group and index `wanted` selects.

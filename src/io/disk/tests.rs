@@ -10,7 +10,7 @@ use sunstar_wal::{LogConfig, LogOwner};
 use super::creation::ZERO_CHUNK_BYTES;
 use super::removal::CHUNK_BYTES;
 use super::*;
-use crate::data_dir::{Progress, recover};
+use crate::data_dir::{RecoveryProgress, recover};
 use crate::system::{CancelFlag, Completion, Features};
 
 const SEGMENT_BYTES: u64 = (ZERO_CHUNK_BYTES + 3 * BLOCK) as u64;
@@ -49,15 +49,15 @@ fn prepare_and_wait(disk: &mut Disk, wanted: SegmentId) {
 /// Carries out the queued writes and reads on a small ring.
 fn run_file_io(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
     let mut ring = Ring::for_test(Features::ALL);
-    let mut left = disk.queued_file_io.len();
+    let mut remaining = disk.queued_file_io.len();
     disk.submit(&mut ring);
-    while left > 0 {
+    while remaining > 0 {
         for completion in ring.wait_for_completions(Micros::from_secs(1)) {
             let Completion::FileIoDone(transfer, result) = completion else {
                 panic!("not asked for")
             };
             disk.complete(transfer, result, &mut take);
-            left -= 1;
+            remaining -= 1;
         }
     }
 }
@@ -79,8 +79,9 @@ fn segments_use_o_dsync_rather_than_o_sync() {
         let segment = SegmentId(1);
         prepare_and_wait(&mut disk, segment);
         let descriptor = disk.files.get(segment).expect("it is ready").as_raw_fd();
-        let told = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).expect("proc(5)");
-        let flags = told.lines().find_map(|line| line.strip_prefix("flags:")).expect("proc(5)");
+        let fd_info =
+            fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).expect("proc(5)");
+        let flags = fd_info.lines().find_map(|line| line.strip_prefix("flags:")).expect("proc(5)");
         let flags = i32::from_str_radix(flags.trim(), 8).expect("octal");
         assert_eq!(flags & libc::O_SYNC, libc::O_DSYNC, "{flags:o}");
     });
@@ -100,8 +101,11 @@ fn removing_a_segment_frees_its_disk_space() {
         // No descriptor may refer to the removed file, or its blocks would stay allocated.
         let names = fs::read_dir("/proc/self/fd").expect("proc(5)");
         let open = names.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
-        let held: Vec<_> = open.filter(|file| file.starts_with(path)).collect();
-        assert!(held.iter().all(|file| file.ends_with(segment_name(SegmentId(2)))), "{held:?}");
+        let open_files: Vec<_> = open.filter(|file| file.starts_with(path)).collect();
+        assert!(
+            open_files.iter().all(|file| file.ends_with(segment_name(SegmentId(2)))),
+            "{open_files:?}"
+        );
     });
 }
 
@@ -185,7 +189,7 @@ fn each_of_many_writes_in_flight_completes_once() {
 #[test]
 fn snapshot_appears_atomically_and_replaces_older_ones() {
     with_disk(|path, mut disk| {
-        let piece = |snapshot, index, offset, bytes: &[u8], last| SnapshotWrite {
+        let chunk = |snapshot, index, offset, bytes: &[u8], last| SnapshotWrite {
             snapshot,
             group: GroupId(4),
             index: Index(index),
@@ -196,15 +200,15 @@ fn snapshot_appears_atomically_and_replaces_older_ones() {
         let names = || file_names(path);
         fs::write(path.join("4-27.snap"), b"damaged, and not gone by").expect("written");
         for (snapshot, index) in [(1, 10), (2, 25)] {
-            disk.write_snapshot(piece(snapshot, index, 0, b"begin", false));
+            disk.write_snapshot(chunk(snapshot, index, 0, b"begin", false));
             assert!(matches!(await_input(&mut disk), Input::SnapshotWritten { .. }));
             assert!(!names().contains(&format!("4-{index}.snap")), "not before it is whole");
-            disk.write_snapshot(piece(snapshot, index, 5, b"end", true));
+            disk.write_snapshot(chunk(snapshot, index, 5, b"end", true));
             assert!(matches!(await_input(&mut disk), Input::SnapshotWritten { .. }));
         }
         assert_eq!(names(), ["4-25.snap"]);
         fs::write(path.join("4-30.snap.tmp"), b"unfinished").expect("written");
-        let progress = Progress::default();
+        let progress = RecoveryProgress::default();
         let log =
             LogConfig { identity: LogOwner::default(), segment_bytes: SEGMENT_BYTES, seed: 0 };
         let mut found = recover(path, log, &progress).expect("readable");

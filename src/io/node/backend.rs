@@ -48,7 +48,8 @@ fn try_io_uring<T>(
     wanted: IoBackend,
     attempt: impl FnOnce() -> Result<T, PreflightError>,
 ) -> Result<Option<T>, PreflightError> {
-    let warn = |why: &PreflightError| tracing::warn!("running on epoll, which is slower: {why}");
+    let warn =
+        |error: &PreflightError| tracing::warn!("running on epoll, which is slower: {error}");
     match wanted {
         IoBackend::Auto => Ok(attempt().inspect_err(warn).ok()),
         IoBackend::IoUring => attempt().map(Some),

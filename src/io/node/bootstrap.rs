@@ -12,18 +12,20 @@ use std::time::Duration;
 
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_base::{AlignedBuf, Incarnation, NodeId};
-use sunstar_peering::{Bootstrap, Cluster, FoundingConfig, InitialState, NewCluster, StartMode};
+use sunstar_peering::{
+    Bootstrap, FoundingConfig, InitialState, NewCluster, StartMode, StartingCluster,
+};
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 use sunstar_wire::WireError;
-use sunstar_wire::frame::{Frame, PROTOCOL_VERSION, Scanned, scan_frame};
+use sunstar_wire::frame::{Frame, FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
 use crate::config::NodeConfig;
-use crate::data_dir::{LockedDir, Progress, StoredMap, random_nonzero};
+use crate::data_dir::{LockedDir, RecoveryProgress, StoredMap, random_nonzero};
 use crate::security::{Port, Security};
-use crate::starting::Reporter;
+use crate::starting::StartupReporter;
 use crate::system::{Clock, threads};
 
 /// How often the peer port is polled.
@@ -65,7 +67,7 @@ pub(super) fn discover_cluster(
     mut config: NodeConfig,
     founding: FoundingConfig,
     peer_port: &TcpListener,
-    starting: &Reporter,
+    reporter: &StartupReporter,
     clock: Clock,
 ) -> Result<NodeConfig, RunError> {
     let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
@@ -79,12 +81,12 @@ pub(super) fn discover_cluster(
             config.security = security;
         }
         accept_peers(peer_port, &config.security, &report, &mut calls)?;
-        for (address, inquiry) in bootstrap.tick(clock.now()) {
+        for (address, request) in bootstrap.tick(clock.now()) {
             let (security, report) = (config.security.clone(), report.clone());
             threads::spawn("inquiry", move || {
-                let reply = exchange_hello(&address, &inquiry, &security);
+                let reply = exchange_hello(&address, &request, &security);
                 let reply = reply.map_err(|error| format!("{address}: {error}"));
-                _ = report.send(DiscoveryEvent::ReplyReceived(inquiry.wanted_node, address, reply));
+                _ = report.send(DiscoveryEvent::ReplyReceived(request.wanted_node, address, reply));
             })?;
         }
         for event in events.recv_timeout(POLL_INTERVAL).into_iter().chain(events.try_iter()) {
@@ -98,7 +100,7 @@ pub(super) fn discover_cluster(
         if let Some(origin) = bootstrap.decision()? {
             return complete_config(config, &bootstrap, origin);
         }
-        starting.report_discovering(bootstrap.blocker());
+        reporter.report_discovering(bootstrap.wait_reason());
     }
 }
 
@@ -116,13 +118,14 @@ fn complete_config(
         );
     }
     let random = u32::try_from(random_nonzero()? >> 32).expect("half of the bits");
-    let blueprint = NewCluster {
+    let new_cluster = NewCluster {
         nodes: config.shard_map.nodes.clone(),
         groups: config.initial_groups,
         random: config.version_max.rules().draws_identity().then_some(random),
     };
-    let Cluster { cluster, founding_config, groups: initial_groups, map: shard_map, .. } =
-        bootstrap.cluster(origin, blueprint, decode_map).map_err(io::Error::other)?;
+    let StartingCluster {
+        cluster, founding_config, groups: initial_groups, map: shard_map, ..
+    } = bootstrap.cluster(origin, new_cluster, decode_map).map_err(io::Error::other)?;
     Ok(NodeConfig { cluster, founding: Some(founding_config), shard_map, initial_groups, ..config })
 }
 
@@ -136,7 +139,7 @@ fn complete_config(
 pub(super) fn dial_founder(
     config: &NodeConfig,
     incarnation: Incarnation,
-    progress: Arc<Progress>,
+    progress: Arc<RecoveryProgress>,
 ) -> io::Result<()> {
     let (map, security) = (&config.shard_map, config.security.clone());
     let founder = map.meta.founders.first().filter(|&&founder| founder != config.node);
@@ -155,7 +158,7 @@ pub(super) fn dial_founder(
         address: map.node(config.node).map(|me| me.peer_address.clone()),
         ..PeerHello::default()
     };
-    let call = move || {
+    let dial = move || {
         loop {
             sleep_before_retry();
             if progress.is_loaded()
@@ -165,7 +168,7 @@ pub(super) fn dial_founder(
             }
         }
     };
-    threads::spawn("founder", call).map(drop)
+    threads::spawn("founder", dial).map(drop)
 }
 
 #[expect(clippy::disallowed_methods, reason = "the cores do not run yet, and tell nobody")]
@@ -179,7 +182,7 @@ fn accept_peers(
     report: &Sender<DiscoveryEvent>,
     calls: &mut Vec<JoinHandle<()>>,
 ) -> io::Result<()> {
-    calls.retain(|call| !call.is_finished());
+    calls.retain(|thread| !thread.is_finished());
     while calls.len() < HANDSHAKES_MAX
         && let Ok((stream, address)) = peer_port.accept()
     {
@@ -239,7 +242,9 @@ fn read_frame<T>(
 ) -> io::Result<T> {
     let (mut received, mut bytes) = (AlignedBuf::new(), [0; 4_096]);
     loop {
-        if let Scanned::Frame(frame) = scan_frame(&received, body_max).map_err(io::Error::other)? {
+        if let FrameScan::Frame(frame) =
+            scan_frame(&received, body_max).map_err(io::Error::other)?
+        {
             return parse(&frame).map_err(io::Error::other);
         }
         match stream.read(&mut bytes)? {
@@ -263,7 +268,7 @@ mod tests {
         let nodes = vec![node_info(1, "n1:1", &peer_address), node_info(2, "n2:1", "n2:2")];
         let shard_map = ShardMap::initial(nodes, 1).unwrap();
         let config = NodeConfig { node: NodeId(2), shard_map, ..NodeConfig::default() };
-        let progress = Arc::new(Progress::new(1));
+        let progress = Arc::new(RecoveryProgress::new(1));
         dial_founder(&config, Incarnation(9), progress.clone()).unwrap();
         for _ in 0..2 {
             let hello = read_hello(listener.accept().unwrap().0, &config.security).unwrap();

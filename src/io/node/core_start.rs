@@ -17,7 +17,7 @@ use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{RecoveredFiles, recover};
 use crate::disk::{Disk, create_first_segment};
-use crate::ring::{Core, CoreParts, Listeners, Mesh, Node};
+use crate::ring::{Core, CoreParts, Listeners, Mesh, NodeShared};
 use crate::system::fatal_signals::reserve_signal_stack;
 use crate::system::scheduling::{pin_to, use_batch_scheduling};
 use crate::system::{Clock, Features, Ring, is_disk_full};
@@ -32,7 +32,7 @@ const MIGRATION_CHUNK_BYTES: usize = 64 << 10;
 
 pub(super) struct CoreStartup {
     pub(super) id: CoreId,
-    pub(super) node: Arc<Node>,
+    pub(super) node: Arc<NodeShared>,
     pub(super) directory: PathBuf,
     /// The maximum number of log writes in flight.
     pub(super) writes_in_flight: usize,
@@ -59,12 +59,12 @@ impl CoreStartup {
         }
         reserve_signal_stack().map_err(system)?;
         let ring = self.open_ring()?;
-        let began = self.node.clock.now();
+        let started_at = self.node.clock.now();
         let mut found = self.read_log()?;
         if found.segments.is_empty() {
             self.create_log(&mut found).map_err(system)?;
         }
-        let reactor = self.recover(&mut found, began)?;
+        let reactor = self.recover(&mut found, started_at)?;
         let NodeConfig { segment_bytes, zeroes_segments, .. } = *config;
         let (directory, notifier) = (&self.directory, self.node.notifier(core));
         let disk = Disk::open(directory, segment_bytes, zeroes_segments, &found.segments, notifier);
@@ -99,12 +99,13 @@ impl CoreStartup {
         progress.start_log_creation();
         let segment = SegmentId(0);
         let NodeConfig { segment_bytes, zeroes_segments, .. } = node.config;
-        let made = create_first_segment(&self.directory, segment, segment_bytes, zeroes_segments);
+        let created =
+            create_first_segment(&self.directory, segment, segment_bytes, zeroes_segments);
         progress.finish_log_creation();
-        match made {
+        match created {
             // The reactor retries until the disk has space, and reports the full disk meanwhile.
             Err(error) if is_disk_full(&error) => Ok(()),
-            made => made.map(|()| found.add_first_segment(segment)),
+            created => created.map(|()| found.add_first_segment(segment)),
         }
     }
 

@@ -106,15 +106,15 @@ fn measure_writes(
     duration: Micros,
 ) -> io::Result<WriteStats> {
     let clock = Clock::start();
-    let began = clock.now();
-    let of_writers = thread::scope(|scope| {
+    let started_at = clock.now();
+    let per_writer = thread::scope(|scope| {
         let start = |region| scope.spawn(move || time_writes(file, block, region, duration));
         let writers: Vec<_> = (0..in_flight).map(start).collect();
         let results = writers.into_iter().map(|writer| writer.join().expect("it does not panic"));
         results.collect::<io::Result<Vec<_>>>()
     })?;
-    let elapsed = clock.now().since(began);
-    let mut latencies = of_writers.concat();
+    let elapsed = clock.now().since(started_at);
+    let mut latencies = per_writer.concat();
     latencies.cold_sort();
     Ok(WriteStats {
         in_flight,
@@ -130,9 +130,9 @@ fn time_writes(file: &File, block: &[u8], region: usize, duration: Micros) -> io
     let end = clock.now() + duration;
     while latencies.is_empty() || clock.now() < end {
         let offset = region * BYTES_PER_WRITER + latencies.len() * BLOCK % BYTES_PER_WRITER;
-        let began = clock.now();
+        let started_at = clock.now();
         file.write_all_at(block, offset as u64)?;
-        latencies.push(clock.now().since(began).0);
+        latencies.push(clock.now().since(started_at).0);
     }
     Ok(latencies)
 }

@@ -9,25 +9,25 @@ mod disk_profile;
 mod error;
 mod file_system;
 mod last_resort;
-mod lost_password;
-mod lost_quorum;
+mod password_reset;
 mod preflight;
+mod quorum_recovery;
 mod signals;
 
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::{io, thread};
 
-pub use self::check::{Finding, Grade, check_machine};
+pub use self::check::{CheckStatus, Finding, check_machine};
 use self::core_start::CoreStartup;
 pub use self::disk_profile::DiskProfile;
 pub use self::error::RunError;
 pub use self::file_system::memory_file_system;
 use self::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
-pub use self::lost_password::reset_default_user;
-pub use self::lost_quorum::{OfflineNode, RecoverQuorumError};
+pub use self::password_reset::reset_default_user;
 pub use self::preflight::PreflightError;
 use self::preflight::{bind, check_settings, check_system};
+pub use self::quorum_recovery::{OfflineNode, RecoverQuorumError};
 pub use self::signals::on_hangup;
 use sunstar_base::CoreId;
 use sunstar_reactor::CommandId;
@@ -37,8 +37,8 @@ use super::data_dir::{
     DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival, create_directory,
     load_map, merge_stored_skips, migrate, newer_map, read_users,
 };
-use super::ring::{CoreWaker, Listeners, Node, connect_cores};
-use super::starting::{Ports, Reporter};
+use super::ring::{CoreWaker, Listeners, NodeShared, connect_cores};
+use super::starting::{Ports, StartupReporter};
 use super::system::{Clock, is_disk_full};
 
 /// Checks that a node could start with `config`. The only side effect is creating the data directory.
@@ -83,7 +83,7 @@ pub fn run_skipping_commands(config: NodeConfig, skipped: &[CommandId]) -> Resul
 fn serve<F: FnOnce()>(
     mut config: NodeConfig,
     skipped: &[CommandId],
-    started: impl FnOnce(Arc<Node>) -> io::Result<F>,
+    started: impl FnOnce(Arc<NodeShared>) -> io::Result<F>,
 ) -> Result<(), RunError> {
     check_settings(&config)?;
     check_system(&config)?;
@@ -102,25 +102,25 @@ fn serve<F: FnOnce()>(
         resp: listeners.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
         security: config.security.clone(),
     };
-    let starting = Reporter::spawn(config.node, config.smp, clock, ports)?;
+    let reporter = StartupReporter::spawn(config.node, config.smp, clock, ports)?;
     let mut early_signals = None;
     if let Some(founding) = bootstrap::discovery_settings(&config, &locked)? {
         early_signals = Some(signals::exit_on_signal()?);
         let peer_port = listeners.peer.as_ref().expect("no core has taken it");
-        config = bootstrap::discover_cluster(config, founding, peer_port, &starting, clock)?;
+        config = bootstrap::discover_cluster(config, founding, peer_port, &reporter, clock)?;
     }
     let data_dir = locked.open(&config)?;
     let config = with_stored_map(config)?;
-    starting.report_loading(config.shard_map.nodes.len());
-    bootstrap::dial_founder(&config, data_dir.superblock().incarnation, starting.progress.clone())?;
+    reporter.report_loading(config.shard_map.nodes.len());
+    bootstrap::dial_founder(&config, data_dir.superblock().incarnation, reporter.progress.clone())?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;
     let users = read_users(&config.data_dir, config.cluster)?;
     let skipped = merge_stored_skips(&config.data_dir, skipped)?;
-    let data_dir = migrate(&config, data_dir, &starting.progress)?;
-    let sleepers =
+    let data_dir = migrate(&config, data_dir, &reporter.progress)?;
+    let wakers =
         (0..config.smp).map(|_| CoreWaker::new()).collect::<io::Result<Arc<[CoreWaker]>>>()?;
-    let meshes = connect_cores(&sleepers);
-    let node = Arc::new(Node::new(config, &data_dir, clock, starting, sleepers));
+    let meshes = connect_cores(&wakers);
+    let node = Arc::new(NodeShared::new(config, &data_dir, clock, reporter, wakers));
     log_startup(&node, &listeners);
     let finished = started(node.clone())?;
     early_signals.inspect(signal_hook::iterator::Handle::close);
@@ -160,16 +160,16 @@ fn serve<F: FnOnce()>(
 /// the node has no other way to find its cluster after a restart.
 fn with_stored_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     let directory = &config.data_dir;
-    let kept = load_map(directory, config.cluster)?;
-    let is_kept = kept.as_ref().is_some_and(|kept| kept.epoch >= config.shard_map.epoch);
-    let mut shard_map = newer_map(kept.clone(), &config.shard_map);
-    if config.initial_groups == 0 && !is_kept {
+    let stored = load_map(directory, config.cluster)?;
+    let is_stored = stored.as_ref().is_some_and(|stored| stored.epoch >= config.shard_map.epoch);
+    let mut shard_map = newer_map(stored.clone(), &config.shard_map);
+    if config.initial_groups == 0 && !is_stored {
         let written =
             StoredMap { cluster: config.cluster, map: shard_map.clone() }.write(directory);
-        match (written, kept) {
+        match (written, stored) {
             // The disk is full, so keep the old map: cores may only use a persisted one. Peers resend the new map.
-            (Err(DataDirError::Io { source, .. }), Some(kept)) if is_disk_full(&source) => {
-                shard_map = kept;
+            (Err(DataDirError::Io { source, .. }), Some(stored)) if is_disk_full(&source) => {
+                shard_map = stored;
             }
             (written, _) => written?,
         }
@@ -181,7 +181,7 @@ fn with_stored_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     Ok(NodeConfig { shard_map, ..config })
 }
 
-fn log_startup(node: &Node, listeners: &Listeners) {
+fn log_startup(node: &NodeShared, listeners: &Listeners) {
     let address = |listener: &TcpListener| {
         listener.local_addr().map_or_else(|error| error.to_string(), |address| address.to_string())
     };
@@ -199,9 +199,9 @@ fn log_startup(node: &Node, listeners: &Listeners) {
         formatted = node.is_first_start,
         "starting"
     );
-    let own = node.config.shard_map.node(node.config.node);
-    if let Some(own) = own.filter(|_| listeners.resp.is_empty()) {
-        let client = &own.client_address;
+    let own_info = node.config.shard_map.node(node.config.node);
+    if let Some(own_info) = own_info.filter(|_| listeners.resp.is_empty()) {
+        let client = &own_info.client_address;
         tracing::info!(
             "to write a key: `sunstar put greeting hello --target {client}`. No Redis port is open: \
              `--resp-plain-addr 6379` opens one"

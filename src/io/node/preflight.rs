@@ -169,7 +169,7 @@ pub(super) fn with_retries<T>(
             Err(PreflightError::AddressInUse { .. } | PreflightError::MemlockLimit { .. }) => {
                 sleep_before_retry();
             }
-            settled => return settled,
+            result => return result,
         }
     }
     attempt()

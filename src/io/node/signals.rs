@@ -9,7 +9,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 
 use super::last_resort;
-use crate::ring::Node;
+use crate::ring::NodeShared;
 use crate::system::{service_manager, threads};
 
 /// The exit code of a process that was interrupted twice.
@@ -19,7 +19,7 @@ const EXIT_INTERRUPTED: i32 = 130;
 ///
 /// # Errors
 /// If the thread or the signal handler cannot be set up.
-pub(super) fn watch_stop_signals(node: Arc<Node>) -> io::Result<Handle> {
+pub(super) fn watch_stop_signals(node: Arc<NodeShared>) -> io::Result<Handle> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let handle = signals.handle();
     threads::spawn("signals", move || {
@@ -54,14 +54,14 @@ pub(super) fn exit_on_signal() -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Calls `read_anew` at every SIGHUP from now on. Otherwise that signal would end the process, and
-/// waiting clients would lose their answers.
+/// Calls `reload` at every SIGHUP from now on. Otherwise that signal would end the process, and waiting clients would
+/// lose their answers.
 ///
 /// # Errors
 /// If the thread or the signal handler cannot be set up.
-pub fn on_hangup(read_anew: impl Fn() + Send + 'static) -> io::Result<()> {
+pub fn on_hangup(reload: impl Fn() + Send + 'static) -> io::Result<()> {
     let mut signals = Signals::new([SIGHUP])?;
-    let take = move || signals.forever().for_each(|_| read_anew());
+    let take = move || signals.forever().for_each(|_| reload());
     threads::spawn("hangups", take)?;
     Ok(())
 }

@@ -11,7 +11,7 @@ use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_wal::SEGMENT_BYTES_MIN;
 use sunstar_wire::client::encode_open_session;
-use sunstar_wire::frame::{FrameKind, PROTOCOL_VERSION, Scanned, append_frame, scan_frame};
+use sunstar_wire::frame::{FrameKind, FrameScan, PROTOCOL_VERSION, append_frame, scan_frame};
 use sunstar_wire::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping,
 };
@@ -23,7 +23,7 @@ use crate::starting::tests::send_request;
 /// A node that serves in threads of this process.
 struct TestNode {
     config: NodeConfig,
-    node: Arc<Node>,
+    node: Arc<NodeShared>,
     thread: JoinHandle<Result<(), RunError>>,
     directory: Option<tempfile::TempDir>,
 }
@@ -38,9 +38,9 @@ impl TestNode {
 
     fn start_with(config: NodeConfig) -> Self {
         let (started, starting) = mpsc::channel();
-        let its_config = config.clone();
+        let node_config = config.clone();
         let serving = move || {
-            serve(its_config, &[], |node| {
+            serve(node_config, &[], |node| {
                 started.send(node).expect("the test waits");
                 Ok(|| {})
             })
@@ -110,7 +110,7 @@ impl Connection {
         loop {
             let scanned =
                 scan_frame(&self.received, HANDSHAKE_BODY_MAX).expect("the node speaks well");
-            if let Scanned::Frame(frame) = scanned {
+            if let FrameScan::Frame(frame) = scanned {
                 let length = frame.bytes.len();
                 let copy = AlignedBuf::copy_of(frame.bytes);
                 self.received.consume(length);
@@ -176,7 +176,7 @@ fn with_parsed_frame<T>(
     read: impl FnOnce(&sunstar_wire::frame::Frame<'_>) -> T,
 ) -> T {
     match scan_frame(bytes, HANDSHAKE_BODY_MAX) {
-        Ok(Scanned::Frame(frame)) => read(&frame),
+        Ok(FrameScan::Frame(frame)) => read(&frame),
         other => panic!("not a frame: {other:?}"),
     }
 }
@@ -234,11 +234,11 @@ fn frames_are_parsed_regardless_of_fragmentation() {
     ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(7), group: GroupId(1) }
         .encode(&mut stream);
     (0..1_000).for_each(|request| encode_open_session(request, GroupId(99), &mut stream));
-    for piece in [1, 7, 1_000, 20_001, stream.len()] {
+    for chunk_size in [1, 7, 1_000, 20_001, stream.len()] {
         let mut connection = served.client();
         connection.stream.set_nodelay(true).unwrap();
-        stream.chunks(piece).for_each(|part| connection.send(part));
-        assert!((0..=1_000).all(|_| connection.receive().is_some()), "in pieces of {piece}");
+        stream.chunks(chunk_size).for_each(|chunk| connection.send(chunk));
+        assert!((0..=1_000).all(|_| connection.receive().is_some()), "in pieces of {chunk_size}");
     }
     served.stop();
 }

@@ -12,29 +12,30 @@ use sunstar_metrics::{
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
 
+use super::admin_state::AdminState;
 use super::authentication::Requester;
 use super::core::Core;
-use super::letter::MeshMessage;
-use super::questions::Queries;
+use super::mesh_message::MeshMessage;
 use crate::config::RespConfig;
 use crate::data_dir::{PeersFile, StoredMap};
 use crate::security::Port;
-use crate::system::calls;
+use crate::system::syscall_count;
 
 impl Core {
     pub(super) fn serve_admin_connection(&mut self, stream: TcpStream) {
-        let own = self.peering.map().node(self.node.config.node);
-        let own = own.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
-        let names = HostNames::new(own.map(String::as_str));
+        let own_info = self.peering.map().node(self.node.config.node);
+        let own_info =
+            own_info.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
+        let names = HostNames::new(own_info.map(String::as_str));
         let security = &self.auth.security;
         let (tls, accepts_plain) = (security.tls.clone(), security.accepts_plain(Port::Admin));
-        self.queries().server.serve(stream, names, tls, accepts_plain);
+        self.admin_state().server.serve(stream, names, tls, accepts_plain);
     }
 
     pub(super) fn handle_query(&mut self, query: Query) {
         match query {
-            Query::Authorize(admission, responder) => {
-                self.authorize_admin_request(admission, responder);
+            Query::Authorize(auth_request, responder) => {
+                self.authorize_admin_request(auth_request, responder);
             }
             Query::BackupSource(responder) => responder.answer(self.export_source()),
             Query::EditUsers { author, edit, responder } => {
@@ -45,17 +46,17 @@ impl Core {
                 responder.answer(Box::new(move || reloader.reload()));
             }
             Query::IsPasswordIgnored(responder) => {
-                responder.answer(self.auth.acl.borrow().ignores_first_password());
+                responder.answer(self.auth.acl.borrow().ignores_initial_password());
             }
             Query::HandshakeFailed => self.auth.handshakes.failure_count += 1,
             Query::Status { detail, responder } => {
-                let ticket = self.queries().pending_reports.register((responder, Vec::new()));
+                let ticket = self.admin_state().pending_reports.register((responder, Vec::new()));
                 self.mesh.broadcast(|| MeshMessage::StatusRequest { ticket, detail });
                 let report = self.status_report(detail);
                 self.collect_report(ticket, report);
             }
             Query::Membership { group, operation, author, reply: responder } => {
-                let ticket = self.queries().pending_operations.register(responder);
+                let ticket = self.admin_state().pending_operations.register(responder);
                 if let Some(author) = author {
                     self.record_change_author(ticket, group, author);
                 }
@@ -70,11 +71,11 @@ impl Core {
                 }
             }
             Query::Placement { operation, author, responder } => {
-                let ticket = self.queries().pending_operations.register(responder);
+                let ticket = self.admin_state().pending_operations.register(responder);
                 self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
             }
-            Query::Report(request, responder) => {
-                let ticket = self.queries().pending_operations.register(responder);
+            Query::ReportToMaster(request, responder) => {
+                let ticket = self.admin_state().pending_operations.register(responder);
                 self.ask_master(ticket, request);
             }
             Query::ShardMap(responder) => {
@@ -82,16 +83,18 @@ impl Core {
                 responder.answer(Box::new(StoredMap { cluster: self.node.config.cluster, map }));
             }
             Query::Version(responder) => responder.answer(self.reactor.cluster_version()),
-            Query::PublishSample { observation, encoded_digest } => {
-                let nodes = observation.leader_zone();
-                if nodes != self.queries().last_sample.leader_zone() {
+            Query::PublishSample { output, encoded_digest } => {
+                let nodes = output.leader_zone();
+                if nodes != self.admin_state().last_sample.leader_zone() {
                     self.mesh.broadcast(|| MeshMessage::LeaderZone(nodes.clone()));
                     self.step(Input::LeaderZone { nodes: &nodes });
                 }
-                self.queries().last_sample = observation;
+                self.admin_state().last_sample = output;
                 self.peering.publish_digest(encoded_digest);
             }
-            Query::LatestSample(responder) => responder.answer(self.queries().last_sample.clone()),
+            Query::LatestSample(responder) => {
+                responder.answer(self.admin_state().last_sample.clone())
+            }
             Query::ClusterHealth { refresh_stale, responder } => {
                 if refresh_stale {
                     self.peering.request_digests(self.now);
@@ -107,12 +110,12 @@ impl Core {
     }
 
     /// Routes the response to an admin operation via core 0 to the HTTP request or user change that awaits it.
-    pub(super) fn answer_administrator(&mut self, answer: AdminAnswer) {
+    pub(super) fn route_admin_response(&mut self, answer: AdminAnswer) {
         if self.id != CoreId(0) {
             return self.mesh.send(CoreId(0), MeshMessage::AdminAnswer(Box::new(answer)));
         }
         self.handle_admin_answer(&answer);
-        let operations = self.queries.as_mut().map(|it| &mut it.pending_operations);
+        let operations = self.admin_state.as_mut().map(|it| &mut it.pending_operations);
         if let Some(responder) = operations.and_then(|it| it.pending.remove(&answer.ticket)) {
             responder.answer(answer.answer);
         }
@@ -122,7 +125,7 @@ impl Core {
     pub(super) fn abandon_query(&mut self, ticket: u64) {
         if self.id != CoreId(0) {
             self.mesh.send(CoreId(0), MeshMessage::AdminQueryDropped(ticket));
-        } else if let Some(questions) = &mut self.queries {
+        } else if let Some(questions) = &mut self.admin_state {
             questions.pending_operations.pending.remove(&ticket);
         }
     }
@@ -130,7 +133,7 @@ impl Core {
     /// Collects one core's status report, and responds once all cores have reported.
     pub(super) fn collect_report(&mut self, ticket: u64, report: CoreReport) {
         let cores = self.mesh.core_count();
-        let pending = &mut self.queries().pending_reports.pending;
+        let pending = &mut self.admin_state().pending_reports.pending;
         let Some((responder, mut reports)) = pending.remove(&ticket) else { return };
         reports.push(report);
         if reports.len() < cores {
@@ -147,7 +150,7 @@ impl Core {
         CoreReport {
             status: self.reactor.status(detail == Detail::Hashes),
             io_backend: self.ring.backend(),
-            system_calls: calls::syscall_total(),
+            system_calls: syscall_count::syscall_total(),
             connections: self.sockets.len(),
             client_buffers_bytes: self.sockets.buffer_totals.client_bytes(),
             client_buffers_max: self.client_bytes_max,
@@ -165,8 +168,9 @@ impl Core {
             remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
         };
         let map = self.shared_map();
-        let outlook = self.queries().last_sample.plan_status.clone();
-        let keys = KeysReport::new(&map, self.queries().last_sample.forecast, outlook.as_deref());
+        let outlook = self.admin_state().last_sample.plan_status.clone();
+        let keys =
+            KeysReport::new(&map, self.admin_state().last_sample.load_forecast, outlook.as_deref());
         let config = &self.node.config;
         NodeReport {
             node: config.node,
@@ -186,15 +190,15 @@ impl Core {
             security: self.security_report(&cores),
             keys,
             outlook,
-            awaits_gathering: self.reactor.awaits_packing(),
+            awaits_gathering: self.reactor.awaits_slot_concentration(),
             map,
             cores,
         }
     }
 
     fn cluster_health(&mut self) -> ClusterHealth {
-        let (map, own_digest) = (self.shared_map(), self.queries().last_sample.digest.clone());
-        let plan_status = self.queries().last_sample.plan_status.clone();
+        let (map, own_digest) = (self.shared_map(), self.admin_state().last_sample.digest.clone());
+        let plan_status = self.admin_state().last_sample.plan_status.clone();
         let peers = self.peer_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
         ClusterHealth {
             node: self.node.config.node,
@@ -218,14 +222,14 @@ impl Core {
             round_trip: peer.round_trip,
             down_s: self.now.since(peer.lost_at).0 / 1_000_000,
             losses: peer.down_count,
-            knows: self.reactor.version_known_by(node).map(|it| it.0),
+            knows: self.reactor.version_supported_by(node).map(|it| it.0),
             serves_redis: peer.resp_address.is_some(),
         })
     }
 
     fn shared_map(&mut self) -> Arc<ShardMap> {
         let map = self.peering.map().clone();
-        self.queries().shared_map(&map)
+        self.admin_state().shared_map(&map)
     }
 
     /// Returns a node's identity. If `accept` is given, first accepts it as the node's incarnation.
@@ -249,8 +253,8 @@ impl Core {
         Ok((identity, self.peering.map().all_groups().map(|info| info.id).collect()))
     }
 
-    fn queries(&mut self) -> &mut Queries {
-        self.queries.as_mut().expect("only the administration port asks")
+    fn admin_state(&mut self) -> &mut AdminState {
+        self.admin_state.as_mut().expect("only the administration port asks")
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use sunstar_acl::{Acl, EditAnswer, Editor};
+use sunstar_acl::{Acl, EditAnswer, UsersEditor};
 use sunstar_admin::{Query, Responder};
 use sunstar_base::collections::{Map, VecMap};
 use sunstar_base::{CoreId, Freshness, GroupId};
@@ -15,7 +15,7 @@ use super::sockets::Token;
 use crate::security::Security;
 use crate::system::process::fill_secure_random;
 
-pub(super) struct Authentication {
+pub(super) struct AuthState {
     pub(super) security: Arc<Security>,
     /// The user table and the log of denied requests, shared with the gateway.
     pub(super) acl: Rc<RefCell<Acl>>,
@@ -24,7 +24,7 @@ pub(super) struct Authentication {
     pub(super) handshakes: Handshakes,
 
     // The following fields are used on core 0 only.
-    pub(super) user_editor: Editor<Requester>,
+    pub(super) user_editor: UsersEditor<Requester>,
     /// Admin requests deferred until the user table is up to date.
     pub(super) deferred_queries: Vec<Query>,
     /// The group and requesting user of each pending membership change, by request ID.
@@ -55,7 +55,7 @@ pub(super) struct Handshakes {
     pub(super) failure_count: u64,
 }
 
-impl Authentication {
+impl AuthState {
     pub(super) fn new(security: &Security) -> Self {
         let mut random = [0; 32];
         fill_secure_random(&mut random);
@@ -65,7 +65,7 @@ impl Authentication {
             acl: Rc::new(Acl::new(security.auth_policy, Freshness::Outdated).into()),
             client_logins: Map::default(),
             handshakes: Handshakes::default(),
-            user_editor: Editor::new(acl_lookup, random),
+            user_editor: UsersEditor::new(acl_lookup, random),
             deferred_queries: Vec::new(),
             change_authors: VecMap::new(),
             warned_no_password: false,

@@ -15,7 +15,7 @@
 //! were executed. The connection that holds most is chosen, so that many small ones do not displace each other, and a
 //! client that reads nothing does not block others.
 //!
-//! The reactor's own bounds are at the top of `reactor/host/holdings.rs`.
+//! The reactor's own bounds are at the top of `reactor/host/memory_usage.rs`.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -10,7 +10,7 @@ use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::ClientHello;
 
 use super::core::Core;
-use super::letter::MeshMessage;
+use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use super::socket::Detached;
 use super::sockets::Token;
@@ -21,55 +21,56 @@ const TOO_MANY_CLIENTS: &str = "max number of clients reached";
 impl Core {
     pub(super) fn accept(&mut self) {
         // Until all cores are loaded, the startup thread serves the administration port.
-        let not_yet = (!self.node.startup_reporter.progress.is_loaded()).then_some(Port::Admin);
+        let skipped_port =
+            (!self.node.startup_reporter.progress.is_loaded()).then_some(Port::Admin);
         let budget = self.descriptor_budget();
         let keep = |port, Detached { stream, fd_permit, .. }: &mut Detached| {
-            let has_room = budget.allows_socket(port, stream);
-            if has_room && matches!(port, Port::Client | Port::Resp) {
+            let within_budget = budget.allows_socket(port, stream);
+            if within_budget && matches!(port, Port::Client | Port::Resp) {
                 *fd_permit = self.node.fd_permits.try_acquire(1, budget);
             }
             // Do not enforce the client limit on the native port yet: the handshake may reveal another node, which is
             // exempt.
             let refusal = match port {
-                Port::Client if !has_room => {
+                Port::Client if !within_budget => {
                     self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned()))
                 }
                 Port::Resp if fd_permit.is_none() => {
                     format!("-ERR {TOO_MANY_CLIENTS}\r\n").into_bytes()
                 }
-                _ => return has_room,
+                _ => return within_budget,
             };
             // A new socket's send buffer is empty, so this write fails only if the client has left.
             let _ = stream.set_nonblocking(true).and_then(|()| stream.write_all(&refusal));
             let _ = stream.shutdown(Shutdown::Write);
             false
         };
-        for (port, handed) in self.acceptor.accept(self.now, not_yet, keep) {
+        for (port, detached) in self.acceptor.accept(self.now, skipped_port, keep) {
             let config = &self.node.config;
             let core = match port {
                 Port::Admin => {
-                    self.serve_admin_connection(handed.stream);
+                    self.serve_admin_connection(detached.stream);
                     continue;
                 }
                 // A core that is still loading would leave the connection unanswered.
-                Port::Resp if not_yet.is_none() => {
+                Port::Resp if skipped_port.is_none() => {
                     self.balancer.next_core(self.peering.map(), config.node, config.core_count())
                 }
                 _ => self.id,
             };
             if core == self.id {
-                self.start_handshake(handed, port);
+                self.start_handshake(detached, port);
             } else {
-                self.mesh.send(core, MeshMessage::RespClient(handed));
+                self.mesh.send(core, MeshMessage::RespClient(detached));
             }
         }
     }
 
-    pub(super) fn start_handshake(&mut self, handed: Detached, port: Port) {
-        let is_stranger = handed.fd_permit.is_none();
-        let Some(token) = self.sockets.insert(handed, Role::Arriving(port)) else { return };
-        if is_stranger {
-            self.track_pending_socket(token, port);
+    pub(super) fn start_handshake(&mut self, detached: Detached, port: Port) {
+        let is_unidentified = detached.fd_permit.is_none();
+        let Some(token) = self.sockets.insert(detached, Role::Arriving(port)) else { return };
+        if is_unidentified {
+            self.track_unidentified(token, port);
         }
         if let Some(oldest) = self.auth.handshakes.begin(token, self.auth.security.handshakes_max) {
             self.abort_handshake(oldest, &CloseReason::HandshakeLimit);
@@ -82,7 +83,7 @@ impl Core {
 
     /// Tracks a connection that has no file descriptor reservation. If too many such connections are still in their
     /// handshake, closes the oldest.
-    fn track_pending_socket(&mut self, token: Token, port: Port) {
+    fn track_unidentified(&mut self, token: Token, port: Port) {
         let budget = self.descriptor_budget();
         let is_silent = |token| self.auth.handshakes.contains(token);
         if let Some(oldest) = self.unidentified_sockets.add(token, port, budget, is_silent) {
@@ -144,17 +145,18 @@ impl Core {
         frame: &Frame<'_>,
         rest: &[u8],
     ) -> Result<(), Ending> {
-        let home = self.peering.greet_client(frame).inspect_err(|ending| {
-            if let Ending::Refused(why) = ending {
-                self.send(token, self.peering.client_reply(self.id, Some(why.clone())));
+        let home = self.peering.handle_client_hello(frame).inspect_err(|cause| {
+            if let Ending::Refused(reason) = cause {
+                self.send(token, self.peering.client_reply(self.id, Some(reason.clone())));
             }
         })?;
         let credentials = ClientHello::credentials(frame)
             .map(|(user, password)| Credentials::new(user, password));
         match self.detach_socket(token, rest) {
-            Some(handed) if home == self.id => self.adopt_client(handed, credentials.as_ref()),
-            Some(handed) => {
-                self.mesh.send(home, MeshMessage::ClientSocket(handed, credentials.map(Box::new)));
+            Some(detached) if home == self.id => self.adopt_client(detached, credentials.as_ref()),
+            Some(detached) => {
+                self.mesh
+                    .send(home, MeshMessage::ClientSocket(detached, credentials.map(Box::new)));
             }
             None => {}
         }
@@ -168,9 +170,9 @@ impl Core {
         let (node_user, _) = self.auth.acl.borrow().node_credentials();
         let is_node = credentials.is_some_and(|it| it.parts().0 == node_user);
         handed.fd_permit.take_if(|_| is_node);
-        let has_room = is_node || handed.fd_permit.is_some();
+        let within_budget = is_node || handed.fd_permit.is_some();
         let Some(token) = self.sockets.insert(handed, Role::Client) else { return };
-        if !has_room {
+        if !within_budget {
             self.send(token, self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned())));
             return self.close_over_fd_limit(token);
         }

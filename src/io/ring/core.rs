@@ -10,28 +10,28 @@ use sunstar_peering::{Deadlines, Incarnations, Peering, Settings};
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{Effects, Input, MapWrite, Reactor};
 
-use super::authentication::Authentication;
+use super::abandoned_txns::AbandonedTxnDetector;
+use super::admin_state::AdminState;
+use super::authentication::AuthState;
+use super::balancer::ConnectionBalancer;
+use super::batcher::RequestBatcher;
 use super::buffers::client_bytes_max;
 use super::contention::CpuContention;
-use super::dealer::ConnectionBalancer;
 use super::descriptors::{ClusterSize, FdBudget, UnidentifiedSockets};
 use super::dialling::Dialler;
-use super::exports::RdbDownload;
-use super::gather::RequestBatcher;
 use super::keeper::BackgroundWriter;
 use super::listeners::{Acceptor, Listeners};
-use super::lookout::AbandonedTxnDetector;
 use super::mesh::Mesh;
-use super::meters::MetricCounters;
-use super::purging::PurgePolicy;
-use super::questions::Queries;
+use super::metric_counters::MetricCounters;
+use super::purge_policy::PurgePolicy;
+use super::rdb_downloads::RdbDownload;
 use super::replaying::ReplayState;
 use super::resp_listener::RespListener;
 use super::role::Role;
-use super::shared::Node;
+use super::shared::NodeShared;
 use super::sockets::{Sockets, Token};
 use super::stop_progress::StopProgress;
-use super::ticks::Ticks;
+use super::ticks::TickTimer;
 use crate::config::RespConfig;
 use crate::data_dir::{write_map, write_users};
 use crate::disk::Disk;
@@ -42,12 +42,12 @@ const SOCKET_READ_BYTES: usize = 1 << 20;
 
 pub(crate) struct Core {
     pub(super) id: CoreId,
-    pub(super) node: Arc<Node>,
+    pub(super) node: Arc<NodeShared>,
     /// The core's current time. Never earlier than the arrival of any processed input.
     pub(super) now: Time,
     /// What to add to `now` to get the wall clock, as this core knows it.
     pub(super) wall_clock_offset: u64,
-    pub(super) ticks: Ticks,
+    pub(super) ticks: TickTimer,
     pub(super) metrics: MetricCounters,
     /// Measures waiting for a CPU. `None` if the core has a dedicated CPU or is the only core.
     pub(super) cpu_contention: Option<CpuContention>,
@@ -69,7 +69,7 @@ pub(crate) struct Core {
     /// The log replay state; `None` once all cores have applied their logs.
     pub(super) replay_state: Option<ReplayState>,
     pub(super) stop_progress: StopProgress,
-    pub(super) auth: Authentication,
+    pub(super) auth: AuthState,
 
     pub(super) ring: Ring,
     pub(super) mesh: Mesh,
@@ -87,7 +87,7 @@ pub(crate) struct Core {
     pub(super) map_writer: Option<BackgroundWriter<MapWrite>>,
     pub(super) users_writer: Option<BackgroundWriter<UserTable>>,
     /// Pending admin queries. Only on core 0 of a node with an administration port.
-    pub(super) queries: Option<Queries>,
+    pub(super) admin_state: Option<AdminState>,
 
     // The following buffers are reused across event-loop turns.
     pub(super) effects: Option<Box<Effects>>,
@@ -110,9 +110,9 @@ impl Core {
     ///
     /// # Errors
     /// If the system refuses a descriptor or a thread.
-    pub(crate) fn new(id: CoreId, node: Arc<Node>, parts: CoreParts) -> io::Result<Self> {
+    pub(crate) fn new(id: CoreId, node: Arc<NodeShared>, parts: CoreParts) -> io::Result<Self> {
         let CoreParts { reactor, mut ring, mesh, disk, listeners, incarnations } = parts;
-        let (config, bell) = (&node.config, node.notifier(id));
+        let (config, notifier) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
         let settings = Settings {
             cluster: config.cluster,
@@ -129,13 +129,13 @@ impl Core {
         mesh.register_ring(&ring)?;
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(SOCKET_READ_BYTES);
-        let auth = Authentication::new(&config.security);
+        let auth = AuthState::new(&config.security);
         let is_recovered = reactor.replay_progress().rest == 0;
         Ok(Self {
             id,
             now: node.clock.now(),
             wall_clock_offset: node.clock.wall_clock_offset(),
-            ticks: Ticks::default(),
+            ticks: TickTimer::default(),
             metrics: MetricCounters::default(),
             cpu_contention: (config.overprovisioned && config.core_count() > 1)
                 .then(CpuContention::default),
@@ -154,19 +154,19 @@ impl Core {
             batcher: RequestBatcher::new(),
             stop_progress: StopProgress::default(),
             map_writer: (id == CoreId(0))
-                .then(|| BackgroundWriter::start("shard map", write_map, config, bell))
+                .then(|| BackgroundWriter::start("shard map", write_map, config, notifier))
                 .transpose()?,
             users_writer: (id == CoreId(0))
-                .then(|| BackgroundWriter::start("users", write_users, config, bell))
+                .then(|| BackgroundWriter::start("users", write_users, config, notifier))
                 .transpose()?,
             auth,
-            queries: listeners.admin.is_some().then(|| Queries::start(&node)).transpose()?,
-            acceptor: Acceptor::new(listeners, bell, &mut ring)?,
+            admin_state: listeners.admin.is_some().then(|| AdminState::start(&node)).transpose()?,
+            acceptor: Acceptor::new(listeners, notifier, &mut ring)?,
             ring,
             mesh,
             disk,
             balancer: ConnectionBalancer::new(id),
-            dialler: Dialler::new(bell),
+            dialler: Dialler::new(notifier),
             sockets: Sockets::default(),
             unidentified_sockets: UnidentifiedSockets::new(),
             client_bytes_max: client_bytes_max(config.core_memory()),
@@ -183,11 +183,11 @@ impl Core {
         // Clients may already be waiting, and none can log in until the reactor has published the user table.
         self.finish_turn();
         loop {
-            let has_worked = self.run_turn();
+            let did_work = self.run_turn();
             if self.may_exit() {
                 break;
             }
-            self.wait(has_worked);
+            self.wait(did_work);
         }
         self.sockets.close_all(&mut self.ring);
         // Record the log's end position only if no writes are pending, so that the disk cannot delay shutdown.
@@ -201,14 +201,14 @@ impl Core {
         let config = &self.node.config;
         // Assume that a node that was never reached has as many cores as this one.
         let cores_of = |smp| u64::from(if smp == 0 { config.core_count() } else { smp });
-        let demand = ClusterSize {
+        let size = ClusterSize {
             local_cores: config.core_count().into(),
             other_nodes: self.peering.nodes().len() as u64,
             remote_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
             group_count: self.peering.map().groups.len() as u64,
             connects_per_node: self.reactor.cluster_version().rules().relays_hang_ups(),
         };
-        FdBudget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)
+        FdBudget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), size)
     }
 
     pub(super) fn step(&mut self, input: Input<'_>) {

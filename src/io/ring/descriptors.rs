@@ -62,14 +62,14 @@ pub(super) struct FdBudget {
 impl FdBudget {
     /// Allocates `limit` descriptors. The reserves are worst-case estimates, so under a low limit each is capped to
     /// leave descriptors for clients.
-    pub(super) fn new(limit: u64, demand: ClusterSize) -> Self {
+    pub(super) fn new(limit: u64, size: ClusterSize) -> Self {
         let ClusterSize {
             local_cores: cores,
             other_nodes,
             remote_cores,
             group_count,
             connects_per_node,
-        } = demand;
+        } = size;
         let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores);
         // Count the (core, node) pairs between this node and all others, in both directions.
         let ends = cores * other_nodes + remote_cores;
@@ -214,10 +214,9 @@ mod tests {
 
     #[test]
     fn only_connections_without_a_handshake_are_evicted() {
-        let (mut strangers, budget) =
-            (UnidentifiedSockets::new(), FdBudget::new(400, CLUSTER_SIZE));
+        let (mut sockets, budget) = (UnidentifiedSockets::new(), FdBudget::new(400, CLUSTER_SIZE));
         let displaced =
-            (0..100).filter_map(|it| strangers.add(it, Port::Peer, budget, |it| it % 30 == 0));
+            (0..100).filter_map(|it| sockets.add(it, Port::Peer, budget, |it| it % 30 == 0));
         assert_eq!(displaced.collect::<Vec<_>>(), [0, 30]);
     }
 }

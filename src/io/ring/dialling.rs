@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use sunstar_base::{ConnectionId, Unreachable};
-use sunstar_peering::Dial;
+use sunstar_peering::DialPurpose;
 
 use crate::system::{Mailbox, Notifier, threads};
 
 /// The part of a core that wants a connection to another node.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DialOrigin {
-    Peering(Dial),
+    Peering(DialPurpose),
     Gateway(ConnectionId),
 }
 
@@ -24,8 +24,8 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
-    pub(super) fn new(bell: &Arc<Notifier>) -> Self {
-        let (mailbox, lookup_results) = Mailbox::new(bell);
+    pub(super) fn new(notifier: &Arc<Notifier>) -> Self {
+        let (mailbox, lookup_results) = Mailbox::new(notifier);
         Self { unreachable_addresses: Unreachable::default(), mailbox, lookup_results }
     }
 

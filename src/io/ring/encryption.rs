@@ -16,7 +16,7 @@ use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
 use sunstar_wire::handshake::{ClientHelloReply, PeerHello, PeerHelloReply};
 
 use super::core::Core;
-use super::letter::MeshMessage;
+use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
 use crate::security::{Port, Security, TLS_REQUIRED};
@@ -81,10 +81,10 @@ impl Core {
     pub(super) fn poll_reload(&mut self) {
         if let Some(security) = self.node.config.reloader.poll().map(Arc::new) {
             self.mesh.broadcast(|| MeshMessage::SecurityUpdate(security.clone()));
-            let before = self.auth.security.auth_policy.first_password;
+            let before = self.auth.security.auth_policy.initial_password;
             self.apply_security(security);
-            let is_ignored = self.auth.acl.borrow().ignores_first_password();
-            if is_ignored && self.auth.security.auth_policy.first_password != before {
+            let is_ignored = self.auth.acl.borrow().ignores_initial_password();
+            if is_ignored && self.auth.security.auth_policy.initial_password != before {
                 UnappliedSetting::password().log();
             }
         }

@@ -33,9 +33,9 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
         label: &'static str,
         store: fn(&Path, ClusterId, &W) -> Result<(), DataDirError>,
         config: &NodeConfig,
-        bell: &Arc<Notifier>,
+        notifier: &Arc<Notifier>,
     ) -> io::Result<Self> {
-        let (mailbox, results) = Mailbox::new(bell);
+        let (mailbox, results) = Mailbox::new(notifier);
         let (directory, cluster) = (config.data_dir.clone(), config.cluster);
         let worker = Worker::start(label, move |write, _| {
             mailbox.post(match store(&directory, cluster, &write) {

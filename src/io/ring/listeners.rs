@@ -13,7 +13,7 @@ use sunstar_base::{Micros, Time};
 
 use super::socket::Detached;
 use crate::security::Port;
-use crate::system::{Interest, Notifier, Ring, calls, die};
+use crate::system::{Interest, Notifier, Ring, die, syscall_count};
 
 /// The tag that identifies the epoll descriptor's I/O completions. No socket uses this value.
 pub(super) const EPOLL_TAG: u64 = Ring::TAG_MAX;
@@ -95,9 +95,9 @@ impl Acceptor {
 
     /// Drains the epoll's events and re-arms its watch in the ring.
     pub(super) fn drain_events(&mut self, ring: &mut Ring) {
-        calls::count_syscall();
-        let mut room = [MaybeUninit::uninit(); 16];
-        match epoll::wait(&self.epoll, &mut room, Some(&Timespec::default())) {
+        syscall_count::count_syscall();
+        let mut buffer = [MaybeUninit::uninit(); 16];
+        match epoll::wait(&self.epoll, &mut buffer, Some(&Timespec::default())) {
             Ok((events, _)) => {
                 self.has_pending |= events.iter().any(|event| { event.data }.u64() == LISTENER_TAG);
             }
@@ -111,26 +111,26 @@ impl Acceptor {
         self.has_pending
     }
 
-    /// Accepts connections on every port except `not_yet`. One that `keep` rejects is closed at once, to free its
-    /// descriptor.
+    /// Accepts connections on every port except `skipped_port`. A connection that `keep` rejects is closed at once, to
+    /// free its descriptor.
     pub(super) fn accept(
         &mut self,
         now: Time,
-        not_yet: Option<Port>,
+        skipped_port: Option<Port>,
         mut keep: impl FnMut(Port, &mut Detached) -> bool,
     ) -> Vec<(Port, Detached)> {
         let mut accepted = Vec::new();
-        self.has_pending = not_yet.is_some();
+        self.has_pending = skipped_port.is_some();
         'listeners: for (port, listener) in
-            self.listeners.all().filter(|(port, _)| Some(*port) != not_yet)
+            self.listeners.all().filter(|(port, _)| Some(*port) != skipped_port)
         {
             for _ in 0..ACCEPT_BATCH_MAX {
-                calls::count_syscall();
+                syscall_count::count_syscall();
                 match listener.accept() {
                     Ok((stream, address)) => {
-                        let mut handed = Detached::new(stream, address);
-                        if keep(port, &mut handed) {
-                            accepted.push((port, handed));
+                        let mut detached = Detached::new(stream, address);
+                        if keep(port, &mut detached) {
+                            accepted.push((port, detached));
                         } else {
                             self.warning_limiter.warn_rejected(now, address);
                         }

@@ -17,7 +17,7 @@ use rtrb::{Consumer, Producer, PushError, RingBuffer};
 use sunstar_base::CoreId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 
-use super::letter::MeshMessage;
+use super::mesh_message::MeshMessage;
 use crate::system::{Notifier, Ring};
 
 /// The shared handle with which any core can wake one particular core.

@@ -13,27 +13,27 @@
 //! Any core accepts a client; its handshake names a group, and the socket moves to that group's core. Core 0 accepts
 //! nodes and administrators.
 
+mod abandoned_txns;
+mod admin_state;
 mod administration;
 mod authentication;
+mod balancer;
+mod batcher;
 mod buffers;
 mod clients;
 mod contention;
 mod core;
-mod dealer;
 mod descriptors;
 mod dialling;
 mod encryption;
-mod exports;
-mod gather;
 mod keeper;
-mod letter;
 mod listeners;
-mod lookout;
 mod mesh;
-mod meters;
+mod mesh_message;
+mod metric_counters;
 mod peers;
-mod purging;
-mod questions;
+mod purge_policy;
+mod rdb_downloads;
 mod receiving;
 mod replaying;
 mod resp;
@@ -53,5 +53,5 @@ mod waiting;
 pub(super) use self::core::{Core, CoreParts};
 pub(super) use listeners::Listeners;
 pub(super) use mesh::{CoreWaker, Mesh, connect_cores};
-pub(super) use shared::Node;
+pub(super) use shared::NodeShared;
 pub(super) use stopping::SHUTDOWN_TIME_MAX;

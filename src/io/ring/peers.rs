@@ -12,7 +12,7 @@ use sunstar_wire::frame::Frame;
 
 use super::core::Core;
 use super::dialling::DialOrigin;
-use super::letter::MeshMessage;
+use super::mesh_message::MeshMessage;
 use super::role::Role;
 use super::socket::Detached;
 use super::sockets::Token;
@@ -27,9 +27,9 @@ impl Core {
             match output {
                 Output::Dial(dial, name) => self.dialler.look_up(DialOrigin::Peering(dial), name),
                 Output::Send(token, bytes) => self.send(token, bytes),
-                Output::Close(token, ending) => self.close(token, &ending.into()),
-                Output::Broadcast(news) => {
-                    self.mesh.broadcast(|| MeshMessage::PeerUpdate(news.clone()));
+                Output::Close(token, reason) => self.close(token, &reason.into()),
+                Output::Broadcast(update) => {
+                    self.mesh.broadcast(|| MeshMessage::PeerUpdate(update.clone()));
                 }
                 Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
                     self.step(Input::NodeUp { node, incarnation, is_first, smp });
@@ -81,18 +81,18 @@ impl Core {
         }
         self.pump_peering();
         if let Some(InboundLink { from, core }) = inbound
-            && let Some(handed) = self.detach_socket(token, rest)
+            && let Some(detached) = self.detach_socket(token, rest)
         {
             if core == self.id {
-                self.adopt_link(handed, from);
+                self.adopt_link(detached, from);
             } else {
-                self.mesh.send(core, MeshMessage::PeerSocket(handed, from));
+                self.mesh.send(core, MeshMessage::PeerSocket(detached, from));
             }
         }
     }
 
-    pub(super) fn adopt_link(&mut self, handed: Detached, from: PeerCore) {
-        if let Some(token) = self.sockets.insert(handed, Role::LinkIn(from)) {
+    pub(super) fn adopt_link(&mut self, detached: Detached, from: PeerCore) {
+        if let Some(token) = self.sockets.insert(detached, Role::LinkIn(from)) {
             self.peering.add_inbound_link(self.now, token, from);
             self.pump_peering();
         }

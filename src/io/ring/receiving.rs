@@ -5,7 +5,7 @@ use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME
 use sunstar_peering::{Ending, check_batch, check_request};
 use sunstar_reactor::Input;
 use sunstar_resp::FrameDecision;
-use sunstar_wire::frame::{Frame, Scanned, scan_frame};
+use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
 
 use super::core::Core;
 use super::encryption::HANDSHAKES_PER_TURN;
@@ -153,10 +153,10 @@ impl Core {
                 }
             };
             match scan_frame(rest, body_max)? {
-                Scanned::Incomplete { needed } => {
+                FrameScan::Incomplete { needed } => {
                     socket.buffer_partial(std::mem::take(&mut rest), needed);
                 }
-                Scanned::Frame(frame) => {
+                FrameScan::Frame(frame) => {
                     rest = &rest[frame.bytes.len()..];
                     socket.pending_replies += usize::from(role == Role::Client);
                     self.handle_frame(token, role, &frame, rest)?;
@@ -200,12 +200,12 @@ impl Core {
 
     fn authorize_frame(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
         let client = &self.auth.client_logins[&token];
-        let screened = if client.needs_no_check() {
+        let decision = if client.needs_no_check() {
             FrameDecision::Allowed
         } else {
             client.authorize(&mut self.auth.acl.borrow_mut(), frame, self.now)?
         };
-        match screened {
+        match decision {
             FrameDecision::Allowed => self.handle_request(token, frame.bytes),
             FrameDecision::Rewritten(frame) => self.handle_request(token, &frame),
             FrameDecision::Refused(reply) => self.reply(ConnectionId(token.0), reply),
@@ -225,9 +225,9 @@ impl Core {
 
     pub(super) fn serve_delayed_requests(&mut self) {
         if !self.batcher.delayed_requests().is_empty() {
-            let mut held = std::mem::take(self.batcher.delayed_requests());
-            held.drain(|client, request| self.serve_request(client, request));
-            *self.batcher.delayed_requests() = held;
+            let mut delayed = std::mem::take(self.batcher.delayed_requests());
+            delayed.drain(|client, request| self.serve_request(client, request));
+            *self.batcher.delayed_requests() = delayed;
         }
     }
 

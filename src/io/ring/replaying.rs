@@ -44,18 +44,18 @@ impl Core {
                 self.node.startup_reporter.core_recovered(self.node.config.node);
             }
         }
-        let (left, is_reading) = (progress.entries_left(), !progress.is_loaded());
-        if std::mem::replace(&mut state.entries_left, left) != left || is_reading {
+        let (remaining, is_reading) = (progress.entries_left(), !progress.is_loaded());
+        if std::mem::replace(&mut state.entries_left, remaining) != remaining || is_reading {
             state.last_progress = self.now;
         }
         state.is_loading =
-            is_reading || left > 0 && self.now.since(state.last_progress) < STALL_TIMEOUT;
+            is_reading || remaining > 0 && self.now.since(state.last_progress) < STALL_TIMEOUT;
         if let Some(listener) = &mut self.resp {
             let is_alone = self.peering.nodes().is_empty();
             let loading = Loading::new(progress.percent(), is_alone || progress.blocks_commands());
             listener.transport.gateway.set_loading(state.is_loading.then_some(loading), self.now);
         }
-        if !is_reading && left == 0 {
+        if !is_reading && remaining == 0 {
             self.replay_state = None;
         }
     }

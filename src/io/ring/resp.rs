@@ -9,7 +9,7 @@ use sunstar_wire::pubsub::ToGateway;
 use super::authentication::Requester;
 use super::core::Core;
 use super::dialling::DialOrigin;
-use super::letter::MeshMessage;
+use super::mesh_message::MeshMessage;
 use super::resp_listener::core_stats;
 use super::role::CloseReason;
 use super::sockets::Token;
@@ -78,7 +78,7 @@ impl Core {
         match output {
             Output::Send { connection, bytes } => self.reply(connection, bytes),
             Output::SendAndConfirm { connection, bytes } => {
-                self.reply_with_receipt(Token(connection.0), bytes);
+                self.reply_tracked(Token(connection.0), bytes);
             }
             Output::PauseReading { connection } | Output::ResumeReading { connection } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
@@ -108,7 +108,7 @@ impl Core {
             Output::ExportRdb { ticket, connection } => self.queue_export(ticket, connection),
             Output::PurgeMemory => allocator::purge(),
             Output::PauseKeyRemoval { until } => self.step(Input::ClientsPaused { until }),
-            Output::ReportChanges { enabled } => self.step(Input::TrackChanges { enabled }),
+            Output::ReportKeyChanges { enabled } => self.step(Input::TrackChanges { enabled }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),
             Output::ClientIo(_) => unreachable!("the transport routes the client core"),
         }

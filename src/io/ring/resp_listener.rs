@@ -11,8 +11,8 @@ use sunstar_reactor::Reactor;
 use sunstar_resp::{Gateway, NodeStats, NodeView, Settings, Transport, View};
 use tracing::level_filters::LevelFilter;
 
-use super::authentication::Authentication;
-use super::shared::{Node, SharedStats};
+use super::authentication::AuthState;
+use super::shared::{NodeShared, SharedStats};
 use super::sockets::Token;
 use crate::config::{CrossGroupMode, RespConfig};
 use crate::system::process;
@@ -26,8 +26,8 @@ const KEEPALIVE_SECONDS: u32 = 300;
 /// How often `INFO` statistics are refreshed and abandoned transactions are checked for.
 const STATS_INTERVAL: Micros = Micros::from_millis(500);
 
-/// Multiplied by the number of groups, this gives the refresh interval of the gateway's cluster view while the map is
-/// unchanged. That keeps the CPU share of refreshing constant.
+/// The time between refreshes of the gateway's cluster view, per group, while the shard map is unchanged. Scaling with
+/// the group count keeps the CPU share of refreshing constant.
 const VIEW_TTL_PER_GROUP: Micros = Micros(50);
 
 pub(super) struct RespListener {
@@ -48,11 +48,11 @@ pub(super) struct RespListener {
 
 impl RespListener {
     pub(super) fn new(
-        node: &Node,
+        node: &NodeShared,
         resp: &RespConfig,
         core: u16,
         map: Rc<ShardMap>,
-        auth: &Authentication,
+        auth: &AuthState,
     ) -> Self {
         let config = &node.config;
         let client_address =
@@ -88,7 +88,7 @@ impl RespListener {
             transport.gateway.add_plain_listener(listener.addr);
         }
         transport.gateway.set_acl(&auth.acl);
-        transport.gateway.limit_sizes(resp.argument_bytes_max, resp.command_bytes_max);
+        transport.gateway.set_size_limits(resp.argument_bytes_max, resp.command_bytes_max);
         match resp.cross_group {
             CrossGroupMode::Atomic => transport.gateway.commit_cross_group(),
             CrossGroupMode::Split => {}
@@ -116,7 +116,7 @@ impl RespListener {
     pub(super) fn tick(
         &mut self,
         now: Time,
-        node: &Node,
+        node: &NodeShared,
         reactor: &Reactor,
         peering: &Peering<Token>,
     ) {
@@ -148,19 +148,20 @@ impl RespListener {
             None => {}
         }
         let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
-        let elsewhere =
+        let other_bytes =
             others.clone().map(|(_, core)| core.large_buffer_bytes.load(Ordering::Relaxed)).sum();
-        let (own, bytes) =
-            (&node.stats[self.core].large_buffer_bytes, gateway.sync_budget(elsewhere));
+        let (published, bytes) =
+            (&node.stats[self.core].large_buffer_bytes, gateway.sync_budget(other_bytes));
         // Store only on change, because a store invalidates the other cores' cache line.
-        if own.load(Ordering::Relaxed) != bytes {
-            own.store(bytes, Ordering::Relaxed);
+        if published.load(Ordering::Relaxed) != bytes {
+            published.store(bytes, Ordering::Relaxed);
         }
-        let is_wanted = others.clone().any(|(_, core)| core.lacks_memory.load(Ordering::Relaxed));
-        let (own, lacks_room) =
-            (&node.stats[self.core].lacks_memory, gateway.sync_memory_shortage(is_wanted));
-        if own.load(Ordering::Relaxed) != lacks_room {
-            own.store(lacks_room, Ordering::Relaxed);
+        let others_lack_memory =
+            others.clone().any(|(_, core)| core.lacks_memory.load(Ordering::Relaxed));
+        let (published, lacks_memory) =
+            (&node.stats[self.core].lacks_memory, gateway.sync_memory_shortage(others_lack_memory));
+        if published.load(Ordering::Relaxed) != lacks_memory {
+            published.store(lacks_memory, Ordering::Relaxed);
         }
         gateway.preset_log_level(LevelFilter::current());
         if let Some(filter) = gateway.log_filter().filter(|_| self.core == 0)
@@ -171,22 +172,22 @@ impl RespListener {
         gateway.tick(now);
     }
 
-    pub(super) fn publish_client_count(&self, node: &Node) {
+    pub(super) fn publish_client_count(&self, node: &NodeShared) {
         let count = self.transport.gateway.client_count();
         node.stats[self.core].clients.store(count, Ordering::Relaxed);
     }
 
-    pub(super) fn other_core_clients(&self, node: &Node) -> usize {
+    pub(super) fn other_core_clients(&self, node: &NodeShared) -> usize {
         let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
         others.map(|(_, core)| core.clients.load(Ordering::Relaxed)).sum()
     }
 }
 
 fn cluster_view(
-    node: &Node,
+    node: &NodeShared,
     reactor: &Reactor,
     peering: &Peering<Token>,
-    figures: &NodeStats,
+    stats: &NodeStats,
 ) -> View {
     let (config, map) = (&node.config, peering.map());
     let node_view = |id: NodeId| {
@@ -213,30 +214,30 @@ fn cluster_view(
         map: map.clone(),
         leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),
         nodes: map.nodes.iter().map(|node| (node.id, node_view(node.id))).collect(),
-        stats: *figures,
+        stats: *stats,
     }
 }
 
 /// Publishes this core's key and memory statistics to the other cores.
-fn publish_stats(own: &SharedStats, figures: &NodeStats) {
-    for (cell, figure) in [
-        (&own.keys, figures.keys),
-        (&own.expiring_keys, figures.expiring_keys),
-        (&own.stored_keys, figures.replica_keys),
-        (&own.state_bytes, figures.state_bytes),
-        (&own.working_bytes, figures.working_bytes),
-        (&own.disk_full, figures.disk_full_cores),
+fn publish_stats(shared: &SharedStats, stats: &NodeStats) {
+    for (cell, value) in [
+        (&shared.keys, stats.keys),
+        (&shared.expiring_keys, stats.expiring_keys),
+        (&shared.stored_keys, stats.replica_keys),
+        (&shared.state_bytes, stats.state_bytes),
+        (&shared.working_bytes, stats.working_bytes),
+        (&shared.disk_full, stats.disk_full_cores),
     ] {
-        cell.store(figure, Ordering::Relaxed);
+        cell.store(value, Ordering::Relaxed);
     }
 }
 
 /// Sums the statistics of all cores, and adds the process's CPU time and memory.
-fn node_stats(node: &Node) -> NodeStats {
-    let sum = |figure: fn(&SharedStats) -> &AtomicU64| {
-        node.stats.iter().map(|core| figure(core).load(Ordering::Relaxed)).sum()
+fn node_stats(node: &NodeShared) -> NodeStats {
+    let sum = |field: fn(&SharedStats) -> &AtomicU64| {
+        node.stats.iter().map(|core| field(core).load(Ordering::Relaxed)).sum()
     };
-    let process::Usage { cpu_user, cpu_system, resident_bytes } = process::resource_usage();
+    let process::ProcessUsage { cpu_user, cpu_system, resident_bytes } = process::resource_usage();
     NodeStats {
         keys: sum(|core| &core.keys),
         expiring_keys: sum(|core| &core.expiring_keys),

@@ -119,10 +119,10 @@ impl CloseReason {
         }
     }
 
-    /// Turns `Eof` into `TruncatedFrame` if the input ended after the first `kept` bytes of a frame.
-    pub(super) fn with_partial_frame(self, kept: usize) -> Self {
+    /// Turns `Eof` into `TruncatedFrame` if the input ended after the first `buffered` bytes of a frame.
+    pub(super) fn with_partial_frame(self, buffered: usize) -> Self {
         match self {
-            Self::Eof if kept > 0 => Self::TruncatedFrame(kept),
+            Self::Eof if buffered > 0 => Self::TruncatedFrame(buffered),
             other => other,
         }
     }
@@ -135,9 +135,9 @@ impl CloseReason {
             Self::Eof
             | Self::UserRevoked
             | Self::NoDescriptor
-            | Self::LoginFailed(LoginError::Outdated | LoginError::Throttled)
+            | Self::LoginFailed(LoginError::StaleUsers | LoginError::Throttled)
             | Self::ProtocolError(
-                Ending::Answered | Ending::Idle | Ending::NodeRemoved | Ending::Superseded,
+                Ending::InquiryAnswered | Ending::Idle | Ending::NodeRemoved | Ending::Superseded,
             ) => true,
             // A Redis client may request the close itself, for example with `QUIT`.
             Self::ByReactor(_) => role == Role::Resp,

@@ -1,4 +1,4 @@
-//! Sending on a connection, and closing it.
+//! Sends output on a core's connections, and closes them.
 
 use std::io;
 
@@ -35,11 +35,11 @@ impl Core {
     }
 
     /// Sends replies to a Redis client, and notifies the gateway once they are written.
-    pub(super) fn reply_with_receipt(&mut self, token: Token, bytes: Vec<u8>) {
+    pub(super) fn reply_tracked(&mut self, token: Token, bytes: Vec<u8>) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         self.stop_progress.record_activity(socket.role, self.now);
         self.batcher.record_reply(self.now, &mut socket.request_pattern);
-        self.update_output(token, |socket| socket.send_with_receipt(bytes));
+        self.update_output(token, |socket| socket.send_tracked(bytes));
         self.enforce_buffer_limit();
     }
 
@@ -109,9 +109,9 @@ impl Core {
     /// Closes the clients with the largest buffers until the total is within the limit.
     pub(super) fn enforce_buffer_limit(&mut self) {
         while self.sockets.buffer_totals.client_bytes() > self.client_bytes_max
-            && let Some((token, held)) = self.sockets.heaviest_client()
+            && let Some((token, bytes)) = self.sockets.heaviest_client()
         {
-            self.close(token, &CloseReason::BufferLimit(held));
+            self.close(token, &CloseReason::BufferLimit(bytes));
         }
     }
 
@@ -154,8 +154,9 @@ impl Core {
         self.auth.client_logins.remove(&token);
         self.metrics.record_close(token, role, reason);
         // Health checks connect to any port and disconnect at once, which deserves no warning.
-        let is_stranger = matches!(role, Role::Arriving(_)) || self.peering.awaits_handshake(token);
-        let is_check = is_stranger && matches!(reason, CloseReason::Io(it) if is_hang_up(it));
+        let is_unidentified =
+            matches!(role, Role::Arriving(_)) || self.peering.awaits_handshake(token);
+        let is_check = is_unidentified && matches!(reason, CloseReason::Io(it) if is_hang_up(it));
         if is_check || reason.is_expected(role) {
             tracing::debug!(%core, %address, ?role, %reason, "connection closed");
         } else {

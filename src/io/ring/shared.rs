@@ -11,16 +11,16 @@ use super::descriptors::FdPermits;
 use super::mesh::CoreWaker;
 use crate::config::NodeConfig;
 use crate::data_dir::DataDir;
-use crate::starting::Reporter;
+use crate::starting::StartupReporter;
 use crate::system::{Clock, Notifier};
 
-pub(crate) struct Node {
+pub(crate) struct NodeShared {
     pub(crate) config: NodeConfig,
     pub(crate) superblock: Superblock,
     /// This process has formatted the data directory.
     pub(crate) is_first_start: bool,
     pub(crate) clock: Clock,
-    pub(crate) startup_reporter: Reporter,
+    pub(crate) startup_reporter: StartupReporter,
     wakers: Arc<[CoreWaker]>,
     stopping: AtomicBool,
     /// Whether the node is stopping because it began to bootstrap a cluster that already exists.
@@ -51,12 +51,12 @@ pub(super) struct SharedStats {
     pub(super) disk_full: AtomicU64,
 }
 
-impl Node {
+impl NodeShared {
     pub(crate) fn new(
         config: NodeConfig,
         data_dir: &DataDir,
         clock: Clock,
-        startup_reporter: Reporter,
+        startup_reporter: StartupReporter,
         wakers: Arc<[CoreWaker]>,
     ) -> Self {
         let stats = wakers.iter().map(|_| SharedStats::default()).collect();
@@ -107,6 +107,6 @@ impl Node {
     }
 
     pub(super) fn wake_all(&self) {
-        self.wakers.iter().for_each(|sleeper| sleeper.eventfd.notify());
+        self.wakers.iter().for_each(|waker| waker.eventfd.notify());
     }
 }

@@ -11,15 +11,15 @@ use std::time::Duration;
 use sunstar_base::AlignedBuf;
 use sunstar_tls::Tunnel;
 
+use super::batcher::RequestPattern;
 use super::buffers::BufferUsage;
 use super::descriptors::FdPermit;
-use super::gather::RequestPattern;
 use super::role::{CloseReason, Role};
-use crate::system::{Interest, Ring, calls};
+use crate::system::{Interest, Ring, syscall_count};
 
 /// The largest send in bytes that is queued in the I/O ring. Larger output is written to the socket directly.
 const RING_SEND_MAX: usize = 32 << 10;
-/// A socket with more unsent bytes than this is not read until it has less.
+/// The number of unsent bytes above which reading from a socket is paused.
 pub(super) const BACKPRESSURE_BYTES: usize = 1 << 20;
 /// A Redis client that sends this many bytes at once is throttled, or it would occupy all receive buffers.
 pub(super) const THROTTLE_AT_BYTES: usize = 1 << 20;
@@ -61,7 +61,7 @@ pub(super) struct Socket {
     pub(super) address: SocketAddr,
     pub(super) role: Role,
     pub(super) request_pattern: RequestPattern,
-    /// The TLS session, if any. With it, `input` is decrypted already and `output` encrypted.
+    /// The TLS session, if any. With TLS, `input` holds plaintext and `output` holds ciphertext.
     pub(super) tls: Option<Box<Tunnel>>,
 
     /// Bytes received but not consumed. The buffer grows as bytes arrive; only a link from a known node preallocates
@@ -86,7 +86,7 @@ pub(super) struct Socket {
     output: VecDeque<Vec<u8>>,
     /// The bytes already sent from the first buffer in `output`.
     output_offset: usize,
-    /// Bytes in `output` or in the ring.
+    /// The number of bytes that are queued in `output` or submitted to the I/O ring.
     unsent_bytes: usize,
     write_state: WriteState,
     /// The total bytes sent, and the stream offsets at which the sends that need a confirmation end.
@@ -251,7 +251,7 @@ impl Socket {
     pub(super) fn read<'a>(&mut self, buffer: &'a mut [u8]) -> &'a [u8] {
         self.read_state = ReadState::Unwatched;
         if self.accepts_input() && !self.has_ended() {
-            calls::count_syscall();
+            syscall_count::count_syscall();
             let wanted = if self.throttled_reads > 0 { FLOOD_READ_BYTES } else { usize::MAX }
                 .min(buffer.len());
             self.throttled_reads = self.throttled_reads.saturating_sub(1);
@@ -371,14 +371,14 @@ impl Socket {
     }
 
     /// Sends `bytes`, and tracks the send: `take_completed_sends` counts it once the kernel has accepted all of them.
-    pub(super) fn send_with_receipt(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+    pub(super) fn send_tracked(&mut self, bytes: Vec<u8>) -> io::Result<()> {
         self.send(bytes)?;
         self.tracked_send_ends
             .extend((!self.discards_output).then_some(self.total_sent + self.unsent_bytes as u64));
         Ok(())
     }
 
-    /// Returns how many `send_with_receipt` calls have completed since the last call.
+    /// Returns how many `send_tracked` calls have completed since the last call.
     pub(super) fn take_completed_sends(&mut self) -> usize {
         std::iter::from_fn(|| self.tracked_send_ends.pop_front_if(|end| *end <= self.total_sent))
             .count()
@@ -425,7 +425,7 @@ impl Socket {
             for (slice, bytes) in slices.iter_mut().zip(&self.output) {
                 *slice = IoSlice::new(&bytes[std::mem::take(&mut offset)..]);
             }
-            calls::count_syscall();
+            syscall_count::count_syscall();
             match self.stream.write_vectored(&slices[..self.output.len().min(IO_SLICES_MAX)]) {
                 Ok(taken) => self.advance_output(taken),
                 Err(error) if is_transient(&error) => self.write_state = WriteState::Blocked,
@@ -484,10 +484,10 @@ impl Socket {
             return Ok(());
         }
         // Linux takes whole seconds, from 1 to 32,767.
-        let silence = Duration::from_secs(seconds.min(32_767));
-        let interval = (silence / KEEPALIVE_PROBES).max(Duration::from_secs(1));
+        let idle_time = Duration::from_secs(seconds.min(32_767));
+        let interval = (idle_time / KEEPALIVE_PROBES).max(Duration::from_secs(1));
         set_socket_keepalive(&self.stream, true)?;
-        set_tcp_keepidle(&self.stream, silence)?;
+        set_tcp_keepidle(&self.stream, idle_time)?;
         set_tcp_keepintvl(&self.stream, interval)?;
         set_tcp_keepcnt(&self.stream, KEEPALIVE_PROBES)?;
         Ok(())
@@ -505,12 +505,12 @@ impl Socket {
         self.unsent_bytes -= taken;
         self.total_sent += taken as u64;
         while let Some(first) = self.output.front() {
-            let left = first.len() - self.output_offset;
-            if taken < left {
+            let remaining = first.len() - self.output_offset;
+            if taken < remaining {
                 self.output_offset += taken;
                 return;
             }
-            taken -= left;
+            taken -= remaining;
             self.output_offset = 0;
             self.output.pop_front();
         }

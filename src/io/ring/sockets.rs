@@ -49,9 +49,9 @@ struct TableEntry {
 
 impl Sockets {
     /// Adds a connection to the table. Logs the error and returns `None` on failure.
-    pub(super) fn insert(&mut self, handed: Detached, role: Role) -> Option<Token> {
-        let address = handed.address;
-        let inserted = self.try_insert(handed, role);
+    pub(super) fn insert(&mut self, detached: Detached, role: Role) -> Option<Token> {
+        let address = detached.address;
+        let inserted = self.try_insert(detached, role);
         inserted
             .inspect_err(|error| tracing::warn!(%address, ?role, %error, "connection not accepted"))
             .ok()
@@ -67,7 +67,7 @@ impl Sockets {
     ) -> Option<Token> {
         let tls = tls.map(Box::new);
         let inserted = connect(address, may_keep)
-            .and_then(|handed| self.try_insert(Detached { tls, ..handed }, role));
+            .and_then(|detached| self.try_insert(Detached { tls, ..detached }, role));
         inserted
             .inspect_err(|error| tracing::debug!(%address, ?role, %error, "cannot connect"))
             .ok()
@@ -140,7 +140,7 @@ impl Sockets {
     /// Returns the client socket with the most buffered bytes, and that byte count.
     pub(super) fn heaviest_client(&self) -> Option<(Token, usize)> {
         let usage = self.clients().map(|(token, socket)| (token, socket.memory_bytes()));
-        usage.max_by_key(|&(_, held)| held)
+        usage.max_by_key(|&(_, bytes)| bytes)
     }
 
     pub(super) fn matching_tokens(&self, wanted: impl Fn(&Socket) -> bool) -> Vec<Token> {
@@ -171,12 +171,12 @@ impl Sockets {
         self.entries.iter().filter_map(|entry| Some((entry.token, entry.socket.as_ref()?)))
     }
 
-    fn try_insert(&mut self, handed: Detached, role: Role) -> io::Result<Token> {
+    fn try_insert(&mut self, detached: Detached, role: Role) -> io::Result<Token> {
         let max = SOCKETS_MAX - if role.is_client() { RESERVED_FOR_PEERS } else { 0 };
         if self.len() >= max {
             return Err(io::Error::other(format!("{max} connections on this core")));
         }
-        let socket = Some(Socket::new(handed, role, self.buffer_totals.track(role))?);
+        let socket = Some(Socket::new(detached, role, self.buffer_totals.track(role))?);
         let number = self.free_indexes.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);
             self.entries.push(TableEntry { token, is_dirty: false, socket: None });

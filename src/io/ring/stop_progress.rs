@@ -14,7 +14,7 @@ pub(super) struct StopProgress {
     pub(super) handover_began_at: Option<Time>,
     pub(super) stopped_accepting_at: Option<Time>,
     pub(super) stopped_reading_at: Option<Time>,
-    /// Whether this core is counted in `Node::drained_cores` as having no pending replies.
+    /// Whether this core is counted in `NodeShared::drained_cores` as having no pending replies.
     pub(super) reported_drained: bool,
     /// Whether no core of the node has pending replies.
     pub(super) all_drained: bool,

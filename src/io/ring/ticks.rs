@@ -12,7 +12,7 @@ const STALL_THRESHOLD: Micros = Micros::from_secs(1);
 
 /// Schedules a core's ticks, and detects stalls from the gaps between them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Ticks {
+pub(super) struct TickTimer {
     last_tick_at: Option<Time>,
     /// Whether the core had work since the last tick, and in the interval before it.
     is_busy: bool,
@@ -22,7 +22,7 @@ pub(super) struct Ticks {
     longest_gap: Micros,
 }
 
-impl Ticks {
+impl TickTimer {
     pub(super) fn next_tick_at(&self) -> Time {
         let interval =
             if self.is_busy || self.was_busy { TICK_INTERVAL } else { IDLE_TICK_INTERVAL };
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn a_gap_over_a_second_is_a_stall_and_the_longest_is_kept() {
-        let mut ticks = Ticks::default();
+        let mut ticks = TickTimer::default();
         assert_eq!(ticks.tick(Time(1_000)), None, "the first tick follows nothing");
         assert_eq!(ticks.tick(Time(11_000)), None);
         assert_eq!(ticks.tick(Time(1_511_000)), Some(Micros(1_500_000)));

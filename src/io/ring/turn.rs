@@ -6,11 +6,11 @@ use sunstar_reactor::{
 };
 use sunstar_wire::client::is_local;
 
+use super::admin_state::AdminState;
 use super::authentication::Requester;
 use super::core::Core;
-use super::letter::MeshMessage;
 use super::listeners::EPOLL_TAG;
-use super::questions::Queries;
+use super::mesh_message::MeshMessage;
 use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
@@ -23,11 +23,11 @@ const MESSAGES_PER_TURN: usize = 1_024;
 impl Core {
     /// Runs one event-loop turn. Returns whether the reactor had any work.
     pub(super) fn run_turn(&mut self) -> bool {
-        let began = self.node.clock.now();
-        self.now = began;
+        let started_at = self.node.clock.now();
+        self.now = started_at;
         self.auth.handshakes.reads_this_turn = 0;
         self.advance_shutdown();
-        let is_tick = began >= self.ticks.next_tick_at();
+        let is_tick = started_at >= self.ticks.next_tick_at();
         self.report_replay(is_tick);
         if is_tick {
             self.on_tick();
@@ -41,20 +41,21 @@ impl Core {
             self.serve_delayed_requests();
         }
         if let Some(gateway) = self.resp.as_mut().map(|it| &mut it.transport.gateway)
-            && (gateway.wants_turn() || gateway.turn_deadline().is_some_and(|due| due <= self.now))
+            && (gateway.has_pending_copies()
+                || gateway.batching_deadline().is_some_and(|due| due <= self.now))
         {
             gateway.begin_turn(self.now);
         }
         self.pump_gateway();
-        let has_worked = self.finish_turn();
+        let did_work = self.finish_turn();
         if let Some(listener) = &mut self.resp {
             listener.transport.gateway.end_turn();
         }
         // This turn's replies may unblock further commands, which the next turn executes.
         self.pump_gateway();
         self.now = self.node.clock.now();
-        self.warn_if_slow_turn(began);
-        has_worked
+        self.warn_if_slow_turn(started_at);
+        did_work
     }
 
     fn handle_completions(&mut self) {
@@ -118,7 +119,7 @@ impl Core {
         if let Some(users) = self.users_writer.as_mut().and_then(|writer| writer.poll(self.now)) {
             self.step(Input::UsersWritten { version: users.version });
         }
-        while let Some(query) = self.queries.as_ref().and_then(Queries::poll) {
+        while let Some(query) = self.admin_state.as_ref().and_then(AdminState::poll) {
             self.poll_reload();
             self.handle_query(query);
         }
@@ -152,11 +153,11 @@ impl Core {
             self.adopt_map(map);
         }
         if let Some((table, freshness)) = effects.user_table.take() {
-            self.auth.acl.borrow_mut().update(&table, freshness);
+            self.auth.acl.borrow_mut().update_users(&table, freshness);
             self.refresh_permissions();
         }
-        if let Some(strangers) = effects.unwatched_nodes.take() {
-            self.peering.set_unwatched_nodes(self.now, &strangers);
+        if let Some(unwatched) = effects.unwatched_nodes.take() {
+            self.peering.set_unwatched_nodes(self.now, &unwatched);
             self.pump_peering();
         }
         for send in effects.peer_sends.drain(..) {
@@ -220,7 +221,7 @@ impl Core {
             self.users_writer.as_mut().expect("only core 0 writes users").queue(self.now, table);
         }
         for answer in effects.admin_answers.drain(..) {
-            self.answer_administrator(answer);
+            self.route_admin_response(answer);
         }
         for ticket in effects.admin_unanswered.drain(..) {
             self.abandon_query(ticket);
@@ -307,18 +308,18 @@ impl Core {
     fn handle_message(&mut self, from: CoreId, message: MeshMessage) {
         match message {
             MeshMessage::ToReactor(message) => self.step(Input::CoreMessage { from, message }),
-            MeshMessage::ClientSocket(handed, credentials) => {
-                self.adopt_client(handed, credentials.as_deref());
+            MeshMessage::ClientSocket(detached, credentials) => {
+                self.adopt_client(detached, credentials.as_deref());
             }
-            MeshMessage::RespClient(handed) => self.start_handshake(handed, Port::Resp),
+            MeshMessage::RespClient(detached) => self.start_handshake(detached, Port::Resp),
             MeshMessage::SecurityUpdate(security) => self.apply_security(security),
             MeshMessage::EditUsers { ticket, request } => {
                 self.edit_users(Requester::Gateway(from, ticket), *request);
             }
             MeshMessage::UsersEdited { ticket, answer } => self.users_edited(ticket, answer),
-            MeshMessage::PeerSocket(handed, from) => self.adopt_link(handed, from),
-            MeshMessage::PeerUpdate(news) => {
-                self.peering.handle_event(self.now, news);
+            MeshMessage::PeerSocket(detached, from) => self.adopt_link(detached, from),
+            MeshMessage::PeerUpdate(update) => {
+                self.peering.handle_event(self.now, update);
                 self.pump_peering();
             }
             MeshMessage::ToGateway(message) => {
@@ -337,19 +338,19 @@ impl Core {
             MeshMessage::AdminRequest { ticket, group, operation } => {
                 self.step(Input::AdminGroup { ticket, group, operation });
             }
-            MeshMessage::AdminAnswer(answer) => self.answer_administrator(*answer),
+            MeshMessage::AdminAnswer(answer) => self.route_admin_response(*answer),
             MeshMessage::AdminQueryDropped(ticket) => self.abandon_query(ticket),
         }
     }
 
-    fn warn_if_slow_turn(&self, began: Time) {
+    fn warn_if_slow_turn(&self, started_at: Time) {
         let limit = self.node.config.blocked_reactor_notify_ms;
         if limit == 0 {
             return;
         }
-        let took = self.now.since(began);
-        if took.0 > limit * 1_000 {
-            tracing::warn!(core = %self.id, took_ms = took.0 / 1_000, "a turn was long");
+        let elapsed = self.now.since(started_at);
+        if elapsed.0 > limit * 1_000 {
+            tracing::warn!(core = %self.id, took_ms = elapsed.0 / 1_000, "a turn was long");
         }
     }
 }

@@ -2,16 +2,16 @@
 
 use std::net::SocketAddr;
 
-use sunstar_acl::{DenialReason, Edit, EditAnswer, EditorOutput, Event, Login, LoginError};
-use sunstar_admin::{AuthRequest, Denied, Query, Responder, UnappliedSetting};
+use sunstar_acl::{DenialEvent, DenialReason, Edit, EditAnswer, EditorOutput, Login, LoginError};
+use sunstar_admin::{AuthError, AuthRequest, Query, Responder, UnappliedSetting};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
-use sunstar_resp::{Gateway, unusable_settings};
+use sunstar_resp::{Gateway, invalid_settings};
 
 use super::authentication::Requester;
 use super::core::Core;
-use super::letter::MeshMessage;
+use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
 use crate::config::RespConfig;
 
@@ -76,7 +76,7 @@ impl Core {
         let acl = self.auth.acl.borrow();
         if acl.users_freshness() == Freshness::Current
             && !std::mem::replace(&mut self.auth.has_compared_password, true)
-            && acl.ignores_first_password()
+            && acl.ignores_initial_password()
         {
             let UnappliedSetting { setting, reason } = UnappliedSetting::password();
             tracing::warn!(setting, "the configured password is ignored: {reason}");
@@ -91,7 +91,7 @@ impl Core {
         if std::mem::replace(&mut self.auth.checked_version, users.version()) == users.version() {
             return;
         }
-        for (setting, cause) in unusable_settings(users.settings()) {
+        for (setting, cause) in invalid_settings(users.settings()) {
             tracing::warn!(
                 setting,
                 cause,
@@ -111,7 +111,7 @@ impl Core {
         let login = acl.handshake(parts, from.ip(), self.now);
         if let (Err(LoginError::Invalid), Some((user, _))) = (&login, parts) {
             let (object, user) = (b"AUTH".to_vec(), user.to_vec());
-            let event = Event { reason: DenialReason::Auth, context, object, user };
+            let event = DenialEvent { reason: DenialReason::Auth, context, object, user };
             acl.log.add(event, format!("addr={from}"), self.now);
         }
         login
@@ -119,34 +119,35 @@ impl Core {
 
     pub(super) fn authorize_admin_request(
         &mut self,
-        admission: AuthRequest,
-        asker: Responder<Result<String, Denied>>,
+        auth_request: AuthRequest,
+        responder: Responder<Result<String, AuthError>>,
     ) {
         let freshness = self.auth.acl.borrow().users_freshness();
         if freshness == Freshness::Outdated
             && self.auth.deferred_queries.len() < PENDING_REQUESTS_MAX
         {
-            return self.auth.deferred_queries.push(Query::Authorize(admission, asker));
+            return self.auth.deferred_queries.push(Query::Authorize(auth_request, responder));
         }
-        let AuthRequest { credentials, client: from, permission, route } = admission;
-        asker.answer(match self.log_in(credentials.as_ref(), from, "admin") {
-            Err(error) => Err(Denied::LoginFailed(error)),
+        let AuthRequest { credentials, client: from, permission, route } = auth_request;
+        responder.answer(match self.log_in(credentials.as_ref(), from, "admin") {
+            Err(error) => Err(AuthError::LoginFailed(error)),
             Ok(login) if !permission.is_held_by(login.user()) => {
                 let (object, user) = (route.into_bytes(), login.user().name().to_vec());
-                let event = Event { reason: DenialReason::Command, context: "admin", object, user };
+                let event =
+                    DenialEvent { reason: DenialReason::Command, context: "admin", object, user };
                 self.auth.acl.borrow_mut().log.add(event, format!("addr={from}"), self.now);
-                Err(Denied::MissingPermission(permission))
+                Err(AuthError::MissingPermission(permission))
             }
             Ok(_) if permission.changes_cluster() && freshness != Freshness::Current => {
-                Err(Denied::NoQuorum)
+                Err(AuthError::NoQuorum)
             }
             Ok(login) => Ok(login.author(from)),
         });
     }
 
     /// Submits a change to the user table editor. Runs on core 0.
-    pub(super) fn edit_users(&mut self, asker: Requester, (author, edit): (String, Edit)) {
-        self.auth.user_editor.enqueue(asker, author, edit, self.now);
+    pub(super) fn edit_users(&mut self, requester: Requester, (author, edit): (String, Edit)) {
+        self.auth.user_editor.enqueue(requester, author, edit, self.now);
         self.pump_editor();
     }
 
@@ -163,7 +164,9 @@ impl Core {
                 Some(EditorOutput::Propose(attempt, table)) => {
                     self.ask_master(USER_EDIT_ID_BIT | attempt, MasterRequest::SetUsers(table));
                 }
-                Some(EditorOutput::Answer(Requester::Admin(asker), answer)) => asker.answer(answer),
+                Some(EditorOutput::Answer(Requester::Admin(responder), answer)) => {
+                    responder.answer(answer)
+                }
                 Some(EditorOutput::Answer(Requester::Gateway(CoreId(0), ticket), answer)) => {
                     self.users_edited(ticket, answer);
                 }
@@ -176,7 +179,7 @@ impl Core {
 
     pub(super) fn users_edited(&mut self, ticket: u64, answer: EditAnswer) {
         let listener = self.resp.as_mut().expect("it has asked");
-        listener.transport.gateway.users_edited(ticket, answer, self.now);
+        listener.transport.gateway.on_users_edited(ticket, answer, self.now);
     }
 
     /// Reports to the shard master which user is about to change `group`.

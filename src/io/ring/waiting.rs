@@ -6,9 +6,8 @@ use super::core::Core;
 use crate::system::WaitParams;
 
 impl Core {
-    /// Submits the queued operations, and waits for the next turn. `has_worked`: the last turn ran
-    /// the reactor.
-    pub(super) fn wait(&mut self, has_worked: bool) {
+    /// Submits the queued operations, and waits for the next turn. `did_work`: the last turn ran the reactor.
+    pub(super) fn wait(&mut self, did_work: bool) {
         // The kernel processes submissions in order. Peers come first, so that their disk writes overlap with the local
         // one.
         self.sockets.submit_to_nodes(&mut self.ring);
@@ -19,7 +18,8 @@ impl Core {
         let until_tick =
             WaitParams { min_events: 1, timeout: self.ticks.next_tick_at().since(self.now) };
         let mut wait = self.batcher.wait_hint(self.now).unwrap_or(until_tick);
-        let pipelines_due = self.resp.as_ref().and_then(|it| it.transport.gateway.turn_deadline());
+        let pipelines_due =
+            self.resp.as_ref().and_then(|it| it.transport.gateway.batching_deadline());
         let precise = [
             pipelines_due,
             self.reactor.log_write_deadline(),
@@ -32,13 +32,13 @@ impl Core {
         let has_work = self.reactor_has_input
             || self.sockets.has_input_ready()
             || self.reactor_deadline <= self.now
-            || self.resp.as_ref().is_some_and(|it| it.transport.gateway.wants_turn());
+            || self.resp.as_ref().is_some_and(|it| it.transport.gateway.has_pending_copies());
         if has_work {
             self.ring.wait(WaitParams::NON_BLOCKING);
             return;
         }
         // Busy-poll only if more work is likely, which a timer tick or a ping alone does not indicate.
-        let expects_more = has_worked || wait != until_tick;
+        let expects_more = did_work || wait != until_tick;
         if expects_more && self.busy_poll(wait.timeout) {
             return;
         }

@@ -10,7 +10,7 @@ use sunstar_resp::Loading;
 use sunstar_tls::Stream;
 use sunstar_wire::resp::{Limits, ParseStep, RequestParser};
 
-use crate::data_dir::Progress;
+use crate::data_dir::RecoveryProgress;
 
 /// The most bytes of a command. A longer one is answered before it is complete, and ends its
 /// connection.
@@ -19,7 +19,10 @@ const PARSER_LIMITS: Limits =
     Limits { argument_max: REQUEST_BYTES_MAX, arguments_max: REQUEST_BYTES_MAX };
 
 /// Replies `LOADING` until the client disconnects or a core is loaded. `stream` needs a read timeout.
-pub(super) fn serve_client(mut stream: impl Stream, progress: &Arc<Progress>) -> io::Result<()> {
+pub(super) fn serve_client(
+    mut stream: impl Stream,
+    progress: &Arc<RecoveryProgress>,
+) -> io::Result<()> {
     let (mut parser, mut input) = (RequestParser::default(), Vec::new());
     let mut bytes = [0; 4_096];
     while progress.no_core_loaded() {
@@ -38,13 +41,13 @@ pub(super) fn serve_client(mut stream: impl Stream, progress: &Arc<Progress>) ->
             }
             input.drain(..length);
         };
-        let gives_up = step.is_err() || input.len() > REQUEST_BYTES_MAX;
-        if gives_up {
+        let must_close = step.is_err() || input.len() > REQUEST_BYTES_MAX;
+        if must_close {
             replies += &loading_reply(b"", loading);
         }
         stream.write_all(replies.as_bytes())?;
         stream.flush()?;
-        if gives_up {
+        if must_close {
             break;
         }
     }

@@ -18,7 +18,7 @@ use rustix::process::{Resource, getrlimit};
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
 
-use crate::data_dir::Progress;
+use crate::data_dir::RecoveryProgress;
 use crate::security::{Port, Security};
 use crate::system::{Clock, service_manager, threads};
 
@@ -45,8 +45,8 @@ pub(crate) struct Ports {
 }
 
 /// Reports startup progress until all cores have recovered or this is dropped.
-pub(crate) struct Reporter {
-    pub(crate) progress: Arc<Progress>,
+pub(crate) struct StartupReporter {
+    pub(crate) progress: Arc<RecoveryProgress>,
     started_at: Time,
     clock: Clock,
     /// Sends each new phase to the reporting thread, which exits when this is dropped.
@@ -63,7 +63,7 @@ enum Phase {
     Loading { is_single_node: bool },
 }
 
-impl Reporter {
+impl StartupReporter {
     /// Starts the thread that reports progress and serves the ports.
     ///
     /// # Errors
@@ -74,7 +74,7 @@ impl Reporter {
         clock: Clock,
         ports: Ports,
     ) -> io::Result<Self> {
-        let progress = Arc::new(Progress::new(cores));
+        let progress = Arc::new(RecoveryProgress::new(cores));
         let (phase_sender, inbox) = channel();
         let started_at = clock.now();
         let phase = Phase::Loading { is_single_node: false };
@@ -83,9 +83,9 @@ impl Reporter {
         Ok(Self { progress, started_at, clock, phase_sender })
     }
 
-    /// Reports that the node is discovering its cluster. `obstacle` says what it is waiting for, if anything.
-    pub(crate) fn report_discovering(&self, obstacle: Option<String>) {
-        _ = self.phase_sender.send(Phase::Discovering(obstacle));
+    /// Reports that the node is discovering its cluster. `waiting_for` says what delays it, if anything.
+    pub(crate) fn report_discovering(&self, waiting_for: Option<String>) {
+        _ = self.phase_sender.send(Phase::Discovering(waiting_for));
     }
 
     /// Reports that the node has identified its cluster, which has `nodes` nodes, and is loading.
@@ -97,12 +97,12 @@ impl Reporter {
     pub(crate) fn core_recovered(&self, node: NodeId) {
         if self.progress.core_recovered() {
             let since = self.clock.now().since(self.started_at);
-            let standing = self.progress.report(since);
+            let report = self.progress.report(since);
             tracing::info!(
                 target: LOG_TARGET, %node,
-                bytes = standing.done_bytes(),
+                bytes = report.done_bytes(),
                 took_ms = since.0 / 1_000,
-                mb_per_s = standing.mb_per_second(),
+                mb_per_s = report.mb_per_second(),
                 "all cores have recovered"
             );
         }
@@ -112,18 +112,19 @@ impl Reporter {
 struct ReporterThread {
     node: NodeId,
     phase: Phase,
-    progress: Arc<Progress>,
+    progress: Arc<RecoveryProgress>,
     started_at: Time,
     clock: Clock,
 }
 
 impl ReporterThread {
     fn run(mut self, ports: Ports, phases: &Receiver<Phase>) {
-        let (mut told_at, mut clients, mut interval) = (self.started_at, Vec::new(), LOG_INTERVAL);
+        let (mut reported_at, mut clients, mut interval) =
+            (self.started_at, Vec::new(), LOG_INTERVAL);
         service_manager::notify_recovering(&self.status_line());
         while self.poll_phase(phases) && !self.progress.is_loaded() {
             let waits = matches!(self.phase, Phase::Discovering(Some(_)));
-            if self.is_due(&mut told_at, if waits { interval } else { LOG_INTERVAL }) {
+            if self.is_due(&mut reported_at, if waits { interval } else { LOG_INTERVAL }) {
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.status_line());
                 if waits {
                     interval = STALLED_LOG_INTERVAL;
@@ -132,12 +133,12 @@ impl ReporterThread {
                     service_manager::notify_recovering(&self.status_line());
                 }
             }
-            self.answer_administrators(&ports);
-            self.answer_clients(&ports, &mut clients);
+            self.serve_admin_port(&ports);
+            self.serve_redis_port(&ports, &mut clients);
         }
         drop(ports);
         if self.progress.is_loaded() {
-            self.report_replay(told_at, || {
+            self.report_replay(reported_at, || {
                 phases.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Disconnected)
             });
         }
@@ -160,39 +161,41 @@ impl ReporterThread {
 
     /// Reports log replay progress. Only a single-node cluster delays systemd readiness until replay ends, and only
     /// while replay advances.
-    fn report_replay(&self, mut told_at: Time, goes_on: impl Fn() -> bool) {
-        let (mut told_left, mut is_awaited) =
+    fn report_replay(&self, mut reported_at: Time, is_running: impl Fn() -> bool) {
+        let (mut last_remaining, mut is_awaited) =
             (u64::MAX, self.phase == Phase::Loading { is_single_node: true });
         if !is_awaited {
             service_manager::notify_ready(&self.status_line());
         }
         while !self.progress.is_recovered() {
-            let left = self.progress.entries_left();
-            let is_still = left == told_left;
-            if self.is_due(&mut told_at, if is_still { STALLED_LOG_INTERVAL } else { LOG_INTERVAL })
-            {
-                let why = if is_still { "; waiting for a leader or for memory" } else { "" };
-                let line = format!("{}{why}", self.status_line());
+            let remaining = self.progress.entries_left();
+            let is_stalled = remaining == last_remaining;
+            if self.is_due(
+                &mut reported_at,
+                if is_stalled { STALLED_LOG_INTERVAL } else { LOG_INTERVAL },
+            ) {
+                let reason = if is_stalled { "; waiting for a leader or for memory" } else { "" };
+                let line = format!("{}{reason}", self.status_line());
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{line}");
-                (told_left, is_awaited) = (left, is_awaited && !is_still);
+                (last_remaining, is_awaited) = (remaining, is_awaited && !is_stalled);
                 if is_awaited {
                     service_manager::notify_recovering(&line);
                 } else {
                     service_manager::notify_ready(&line);
                 }
             }
-            if !goes_on() {
+            if !is_running() {
                 return;
             }
         }
         service_manager::notify_ready("running");
     }
 
-    fn is_due(&self, told_at: &mut Time, interval: Micros) -> bool {
+    fn is_due(&self, reported_at: &mut Time, interval: Micros) -> bool {
         let now = self.clock.now();
-        let is_due = now.since(*told_at) >= interval;
+        let is_due = now.since(*reported_at) >= interval;
         if is_due {
-            *told_at = now;
+            *reported_at = now;
         }
         is_due
     }
@@ -200,7 +203,7 @@ impl ReporterThread {
     /// Returns the startup progress as one line. Tools recognize a starting node by its first word.
     fn status_line(&self) -> String {
         match &self.phase {
-            Phase::Discovering(Some(obstacle)) => format!("recovering: {obstacle}"),
+            Phase::Discovering(Some(waiting_for)) => format!("recovering: {waiting_for}"),
             Phase::Discovering(None) => {
                 "recovering: listening for former peers before founding a cluster".to_owned()
             }
@@ -210,7 +213,7 @@ impl ReporterThread {
         }
     }
 
-    fn answer_administrators(&self, ports: &Ports) {
+    fn serve_admin_port(&self, ports: &Ports) {
         while let Some(admin) = &ports.admin
             && let Ok((stream, address)) = admin.accept()
         {
@@ -223,7 +226,7 @@ impl ReporterThread {
     }
 
     /// Gives each new Redis client a thread, until a core accepts them itself.
-    fn answer_clients(&self, ports: &Ports, clients: &mut Vec<JoinHandle<()>>) {
+    fn serve_redis_port(&self, ports: &Ports, clients: &mut Vec<JoinHandle<()>>) {
         // Do not reply `LOADING` on a new node, which has nothing to load and will serve shortly.
         let is_new = self.phase == Phase::Discovering(None) || self.progress.is_first_start();
         if self.clock.now().since(self.started_at) < LOADING_REPLY_DELAY || is_new {
@@ -334,10 +337,11 @@ pub(crate) mod tests {
         let address = listener.local_addr().expect("bound");
         let admin = Some(listener.try_clone().expect("descriptors are left"));
         let ports = Ports { admin, resp: Vec::new(), security: Security::default() };
-        let starting = Reporter::spawn(NodeId(1), 2, Clock::start(), ports).expect("a thread");
-        starting.progress.add_expected(3_000_000);
-        starting.progress.advance(1_000_000);
-        starting.progress.core_loaded();
+        let reporter =
+            StartupReporter::spawn(NodeId(1), 2, Clock::start(), ports).expect("a thread");
+        reporter.progress.add_expected(3_000_000);
+        reporter.progress.advance(1_000_000);
+        reporter.progress.core_loaded();
         let request =
             |path: &str| send_request(address, &format!("GET {path} HTTP/1.1\r\nhost: n\r\n\r\n"));
         assert!(request("/livez").starts_with("HTTP/1.1 200 OK\r\n"));
@@ -357,9 +361,10 @@ pub(crate) mod tests {
         listener.set_nonblocking(true).expect("possible");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).expect("taken");
         let ports = Ports { admin: None, resp: vec![listener], security: Security::default() };
-        let starting = Reporter::spawn(NodeId(1), 1, Clock::start(), ports).expect("a thread");
-        starting.progress.add_expected(1_000);
-        starting.progress.advance(500);
+        let reporter =
+            StartupReporter::spawn(NodeId(1), 1, Clock::start(), ports).expect("a thread");
+        reporter.progress.add_expected(1_000);
+        reporter.progress.advance(500);
         let error = "-LOADING Redis is loading the dataset in memory (10% done)\r\n";
         let info = "$50\r\n# Persistence\r\nloading:1\r\nloading_loaded_perc:10\r\n\r\n";
         for (request, expected) in [
@@ -371,7 +376,7 @@ pub(crate) mod tests {
             client.read_exact(&mut answer).expect("answered");
             assert_eq!(String::from_utf8_lossy(&answer), expected);
         }
-        starting.progress.core_loaded();
+        reporter.progress.core_loaded();
         assert_eq!(client.read(&mut [0]).expect("closed in order"), 0);
     }
 }

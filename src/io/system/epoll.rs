@@ -18,11 +18,11 @@ use rustix::net::SendFlags;
 use sunstar_base::Micros;
 use sunstar_base::collections::Map;
 
-use super::bell::Notifier;
-use super::calls;
 use super::failure::die;
+use super::file_io_threads::FileIoThreads;
+use super::notifier::Notifier;
 use super::operations::{Completion, FileIo, Interest, WaitParams};
-use super::transfer_threads::TransferThreads;
+use super::syscall_count;
 
 /// The tag of the eventfd that signals completed file I/O. It is above all watch tags.
 const FILE_IO_TAG: u64 = u64::MAX;
@@ -33,7 +33,7 @@ pub(crate) struct Epoll {
     descriptor: OwnedFd,
     /// The descriptor of each tag that is watched, and the events that are still awaited.
     watches: Map<u64, (RawFd, EventFlags)>,
-    file_io_threads: TransferThreads,
+    file_io_threads: FileIoThreads,
     /// Whether a failed epoll registration has already been logged.
     has_warned: bool,
     events: Vec<Event>,
@@ -42,23 +42,23 @@ pub(crate) struct Epoll {
 
 impl Epoll {
     pub(super) fn new() -> io::Result<Self> {
-        let (descriptor, bell) = (epoll::create(CreateFlags::CLOEXEC)?, Notifier::new()?);
+        let (descriptor, notifier) = (epoll::create(CreateFlags::CLOEXEC)?, Notifier::new()?);
         let flags = EventFlags::IN | EventFlags::ET;
-        epoll::add(&descriptor, &*bell, EventData::new_u64(FILE_IO_TAG), flags)?;
+        epoll::add(&descriptor, &*notifier, EventData::new_u64(FILE_IO_TAG), flags)?;
         // Reduce the timer slack: the default of 50 µs is as long as many of a core's waits.
         _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1_000));
         Ok(Self {
             descriptor,
             watches: Map::default(),
-            file_io_threads: TransferThreads::start(&bell)?,
+            file_io_threads: FileIoThreads::start(&notifier)?,
             has_warned: false,
             events: Vec::with_capacity(EVENTS_MAX),
             completions: Vec::new(),
         })
     }
 
-    pub(super) fn watch(&mut self, tag: u64, what: BorrowedFd<'_>, interest: Interest) {
-        let watch = self.watches.entry(tag).or_insert((what.as_raw_fd(), EventFlags::empty()));
+    pub(super) fn watch(&mut self, tag: u64, fd: BorrowedFd<'_>, interest: Interest) {
+        let watch = self.watches.entry(tag).or_insert((fd.as_raw_fd(), EventFlags::empty()));
         watch.1 |= epoll_flags(interest);
         self.register(tag);
     }
@@ -69,7 +69,7 @@ impl Epoll {
     }
 
     pub(super) fn send(&mut self, tag: u64, socket: BorrowedFd<'_>, bytes: Vec<u8>) {
-        calls::count_syscall();
+        syscall_count::count_syscall();
         let sent = rustix::net::send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
         self.completions.push(Completion::Sent(tag, bytes, sent.map_err(Into::into)));
     }
@@ -99,7 +99,7 @@ impl Epoll {
     }
 
     /// Yields to busy file I/O threads, which share the CPU of a pinned, spinning core.
-    pub(super) fn yield_to_transfers(&self) {
+    pub(super) fn yield_to_io_threads(&self) {
         if self.file_io_threads.is_busy() {
             std::thread::yield_now();
         }
@@ -110,13 +110,13 @@ impl Epoll {
     fn fetch_events(&mut self, at_most: Micros) -> Result<(), Errno> {
         let timespec = |span: Duration| Timespec::try_from(span).expect("fewer than 2^63 seconds");
         if (1..1_000).contains(&at_most.0) {
-            calls::count_syscall();
+            syscall_count::count_syscall();
             let mut watched = [PollFd::new(&self.descriptor, PollFlags::IN)];
             if poll(&mut watched, Some(&timespec(at_most.into())))? == 0 {
                 return Ok(());
             }
         }
-        calls::count_syscall();
+        syscall_count::count_syscall();
         let timeout = timespec(Duration::from_millis(at_most.0 / 1_000));
         epoll::wait(&self.descriptor, spare_capacity(&mut self.events), Some(&timeout)).map(drop)
     }
@@ -128,7 +128,7 @@ impl Epoll {
         // SAFETY: the owner keeps a descriptor open until its watches have completed or are cancelled.
         let watched = unsafe { BorrowedFd::borrow_raw(number) };
         let (data, flags) = (EventData::new_u64(tag), awaited | EventFlags::ONESHOT);
-        calls::count_syscall();
+        syscall_count::count_syscall();
         let registered = match epoll::modify(&self.descriptor, watched, data, flags) {
             Err(Errno::NOENT) => epoll::add(&self.descriptor, watched, data, flags),
             modified => modified,

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io;
 
 /// Logs `error` and aborts, after a system failure that leaves the node unable to keep its guarantees.
-pub(crate) fn die(what: &str, error: &dyn Display) -> ! {
-    tracing::error!(%error, "{what} failed: the process stops at once; restart it once the cause is removed");
+pub(crate) fn die(context: &str, error: &dyn Display) -> ! {
+    tracing::error!(%error, "{context} failed: the process stops at once; restart it once the cause is removed");
     std::process::abort();
 }
 

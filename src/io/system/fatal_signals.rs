@@ -57,9 +57,9 @@ pub(crate) fn reserve_signal_stack() -> io::Result<()> {
 extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     // SAFETY: `alarm` takes no pointer and is async-signal-safe (signal-safety(7)).
     unsafe { libc::alarm(REPORT_SECONDS_MAX) };
-    let before = HANDLER_STATE.get().and_then(|handling| {
-        (handling.report_crash)(signal);
-        handling.previous_actions.get(SIGNALS.iter().position(|&it| it == signal)?)
+    let before = HANDLER_STATE.get().and_then(|state| {
+        (state.report_crash)(signal);
+        state.previous_actions.get(SIGNALS.iter().position(|&it| it == signal)?)
     });
     // SAFETY: the kernel passes a valid `info`, `before` is an action that it gave us, and all three calls are safe in
     // a handler.

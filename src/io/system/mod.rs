@@ -1,30 +1,30 @@
 //! Safe wrappers of the kernel's interfaces. Nothing here knows about the server.
 
 pub(super) mod allocator;
-mod bell;
 mod block_memory;
-pub(super) mod calls;
 mod clock;
 pub(super) mod cpus;
 pub(super) mod direct_io;
 mod epoll;
 mod failure;
 pub(super) mod fatal_signals;
+mod file_io_threads;
+mod notifier;
 mod operations;
 pub(super) mod process;
 mod receive_buffers;
 mod ring;
 pub(super) mod scheduling;
 pub(super) mod service_manager;
+pub(super) mod syscall_count;
 pub(super) mod threads;
-mod transfer_threads;
 mod uring;
 mod worker;
 
-pub(super) use bell::{Mailbox, Notifier};
 pub(super) use block_memory::BlockMemory;
 pub(super) use clock::{Clock, is_clock_synchronized};
 pub(super) use failure::{die, is_disk_full};
+pub(super) use notifier::{Mailbox, Notifier};
 pub(super) use operations::{Completion, FileIo, Interest, WaitParams};
 pub(super) use ring::Ring;
 pub(super) use uring::{Features, probe_io_uring};

@@ -7,25 +7,25 @@ use sunstar_base::Micros;
 
 /// The CPU time that the process has used so far, and its memory now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
+pub(crate) struct ProcessUsage {
     pub(crate) cpu_user: Micros,
     pub(crate) cpu_system: Micros,
     pub(crate) resident_bytes: u64,
 }
 
 /// Returns the process's CPU time and memory usage, or zeros if they are unavailable.
-pub(crate) fn resource_usage() -> Usage {
+pub(crate) fn resource_usage() -> ProcessUsage {
     let text = read_to_string("/proc/self/stat").unwrap_or_default();
     parse_usage(&text).unwrap_or_default()
 }
 
 /// Parses the text of `/proc/self/stat`. Source: `proc_pid_stat(5)`.
-fn parse_usage(text: &str) -> Option<Usage> {
+fn parse_usage(text: &str) -> Option<ProcessUsage> {
     // Skip the parenthesized process name, which may contain any character.
     let (_, after_name) = text.rsplit_once(')')?;
     let field = |number: usize| after_name.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
     let time = |ticks: u64| Micros(ticks * 1_000_000 / rustix::param::clock_ticks_per_second());
-    Some(Usage {
+    Some(ProcessUsage {
         cpu_user: time(field(14)?),
         cpu_system: time(field(15)?),
         resident_bytes: field(24)? * rustix::param::page_size() as u64,

@@ -15,7 +15,7 @@ use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 
 pub(super) const BUFFER_GROUP_ID: u16 = 0;
 /// The number of receive buffers. Their entry list fills one page, the only locked memory that they need.
-const COUNT: u16 = 256;
+const BUFFER_COUNT: u16 = 256;
 /// Bytes of a buffer. Not a power of two, or the starts of all buffers would compete for the same
 /// cache sets.
 const BUFFER_BYTES: u16 = (16 << 10) + 192;
@@ -35,19 +35,19 @@ pub(crate) struct Buffer {
 
 impl ReceiveBuffers {
     pub(super) fn register(ring: &IoUring) -> io::Result<Self> {
-        let ring_entries = map_anonymous(usize::from(COUNT) * size_of::<BufRingEntry>())?;
-        let memory = map_anonymous(usize::from(COUNT) * usize::from(BUFFER_BYTES))?;
+        let ring_entries = map_anonymous(usize::from(BUFFER_COUNT) * size_of::<BufRingEntry>())?;
+        let memory = map_anonymous(usize::from(BUFFER_COUNT) * usize::from(BUFFER_BYTES))?;
         // SAFETY: the list is page-aligned, has `COUNT` entries and is never freed.
         unsafe {
             ring.submitter().register_buf_ring_with_flags(
                 ring_entries as u64,
-                COUNT,
+                BUFFER_COUNT,
                 BUFFER_GROUP_ID,
                 0,
             )
         }?;
         let mut buffers = Self { ring_entries, memory, tail: 0 };
-        (0..COUNT).for_each(|id| buffers.provide(id));
+        (0..BUFFER_COUNT).for_each(|id| buffers.provide(id));
         Ok(buffers)
     }
 
@@ -56,7 +56,10 @@ impl ReceiveBuffers {
     /// # Safety
     /// A completion must just have reported `length` bytes in buffer `id`.
     pub(super) unsafe fn take_filled(&self, id: u16, length: usize) -> Buffer {
-        assert!(id < COUNT && length <= BUFFER_BYTES.into(), "{length} bytes in buffer {id}");
+        assert!(
+            id < BUFFER_COUNT && length <= BUFFER_BYTES.into(),
+            "{length} bytes in buffer {id}"
+        );
         Buffer { start: self.buffer_ptr(id), length, id }
     }
 
@@ -68,7 +71,7 @@ impl ReceiveBuffers {
 
     fn provide(&mut self, id: u16) {
         // SAFETY: the index is within the list. Fewer than `COUNT` buffers are listed, so this entry is free.
-        let entry = unsafe { &mut *self.ring_entries.add(usize::from(self.tail % COUNT)) };
+        let entry = unsafe { &mut *self.ring_entries.add(usize::from(self.tail % BUFFER_COUNT)) };
         entry.set_addr(self.buffer_ptr(id) as u64);
         entry.set_len(BUFFER_BYTES.into());
         entry.set_bid(id);

@@ -19,8 +19,8 @@ impl Ring {
     /// The highest value that callers may use to tag an operation.
     pub(crate) const TAG_MAX: u64 = TAG_MAX;
 
-    /// An `io_uring` for this thread, with those of the `wanted` features that the kernel has. More than `entries`
-    /// operations in a turn cost another system call.
+    /// Creates an `io_uring` for this thread, with the `wanted` features that the kernel supports. Queuing more than
+    /// `entries` operations in one event-loop turn costs an extra system call.
     pub(crate) fn io_uring(entries: u32, wanted: Features) -> io::Result<Self> {
         Uring::new(entries, wanted).map(Self::Uring)
     }
@@ -55,10 +55,10 @@ impl Ring {
 
     /// Watches a descriptor: once, except with `Interest::Receive`. To drop the descriptor before the watch completes,
     /// call [`cancel`](Self::cancel) and then [`close`](Self::close).
-    pub(crate) fn watch(&mut self, tag: u64, what: impl AsFd, interest: Interest) {
+    pub(crate) fn watch(&mut self, tag: u64, fd: impl AsFd, interest: Interest) {
         match self {
-            Self::Uring(ring) => ring.watch(tag, what, interest),
-            Self::Epoll(epoll) => epoll.watch(tag, what.as_fd(), interest),
+            Self::Uring(ring) => ring.watch(tag, fd, interest),
+            Self::Epoll(epoll) => epoll.watch(tag, fd.as_fd(), interest),
         }
     }
 
@@ -123,7 +123,7 @@ impl Ring {
         match self {
             Self::Uring(ring) => ring.is_ready() && ring.wait(WaitParams::NON_BLOCKING),
             Self::Epoll(epoll) => {
-                epoll.yield_to_transfers();
+                epoll.yield_to_io_threads();
                 epoll.wait(WaitParams::NON_BLOCKING)
             }
         }

@@ -1,4 +1,4 @@
-//! Starting threads.
+//! A helper that spawns named threads.
 
 use std::io;
 use std::thread::{Builder, JoinHandle};

@@ -17,10 +17,10 @@ use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode};
 
-use super::calls;
 use super::failure::die;
 use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams};
 use super::receive_buffers::{BUFFER_GROUP_ID, Buffer, ReceiveBuffers};
+use super::syscall_count;
 
 /// The optional `io_uring` features, newer than Linux 5.11, that a ring uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +30,7 @@ pub(crate) struct Features {
     /// Each socket has one multishot receive, into provided buffers (Linux 6.0). Otherwise each
     /// read takes a poll and a `recv`.
     pub(crate) multishot: bool,
-    /// Completions wait for the next turn (`DEFER_TASKRUN`, Linux 6.1). Otherwise they interrupt
-    /// the thread.
+    /// Completions wait for the event loop instead of interrupting the thread (`DEFER_TASKRUN`, Linux 6.1).
     pub(crate) defer_taskrun: bool,
 }
 
@@ -187,13 +186,13 @@ impl Uring {
         self.queues.submission().taskrun() || !self.queues.completion().is_empty()
     }
 
-    fn push_with_buffer(&mut self, entry: Entry, held: PendingOperation) {
-        let place = self.free_indexes.pop().unwrap_or_else(|| {
+    fn push_with_buffer(&mut self, entry: Entry, operation: PendingOperation) {
+        let index = self.free_indexes.pop().unwrap_or_else(|| {
             self.in_flight.push(None);
             self.in_flight.len() - 1
         });
-        self.in_flight[place] = Some(held);
-        self.push(&entry.user_data(user_data(OP_WITH_BUFFER, place as u64)));
+        self.in_flight[index] = Some(operation);
+        self.push(&entry.user_data(user_data(OP_WITH_BUFFER, index as u64)));
     }
 
     fn push(&mut self, entry: &Entry) {
@@ -205,7 +204,7 @@ impl Uring {
 
     /// Submits and waits in one system call. Returns the number of events.
     fn enter(&mut self, wait: WaitParams) -> usize {
-        calls::count_syscall();
+        syscall_count::count_syscall();
         let queued = u32::try_from(self.queues.submission().len()).expect("the queue is small");
         let immediate = std::mem::take(&mut self.inline_completions);
         let wanted = if wait.min_events == 0 { 0 } else { wait.min_events + immediate };
@@ -241,9 +240,9 @@ impl Uring {
                     on_receive(tag, &entry, buffers.as_ref().expect("it was used"), completions);
                 }
                 OP_WITH_BUFFER => {
-                    let place = usize::try_from(tag).expect("it was a place");
-                    free_indexes.push(place);
-                    let operation = in_flight[place].take().expect("an operation completes once");
+                    let index = usize::try_from(tag).expect("it was a place");
+                    free_indexes.push(index);
+                    let operation = in_flight[index].take().expect("an operation completes once");
                     let result = result_of(&entry);
                     completions.push(match operation {
                         PendingOperation::Send(tag, bytes) => Completion::Sent(tag, bytes, result),

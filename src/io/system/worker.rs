@@ -29,11 +29,11 @@ impl CancelFlag {
 
     /// Sleeps for the given time, or until the flag is raised.
     #[expect(clippy::disallowed_methods, reason = "it leaves the disk to others")]
-    pub(crate) fn sleep(&self, Micros(mut left): Micros) {
-        while left > 0 && !self.is_raised() {
-            let slice = left.min(CHECK_INTERVAL_US);
+    pub(crate) fn sleep(&self, Micros(mut remaining): Micros) {
+        while remaining > 0 && !self.is_raised() {
+            let slice = remaining.min(CHECK_INTERVAL_US);
             thread::sleep(Duration::from_micros(slice));
-            left -= slice;
+            remaining -= slice;
         }
     }
 }
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn dropping_a_worker_interrupts_sleep_and_discards_queued_jobs() {
-        let (report, begun) = channel();
+        let (report, started) = channel();
         let work = move |job: u32, stop: &CancelFlag| {
             report.send(job).unwrap();
             stop.sleep(Micros::from_secs(3_600));
@@ -92,8 +92,8 @@ mod tests {
         let worker = Worker::start("test", work).unwrap();
         worker.submit(1);
         worker.submit(2);
-        assert_eq!(begun.recv(), Ok(1));
+        assert_eq!(started.recv(), Ok(1));
         drop(worker);
-        assert!(begun.recv().is_err());
+        assert!(started.recv().is_err());
     }
 }

@@ -147,16 +147,16 @@ pub struct Position {
 pub enum Status {
     /// The command succeeded.
     Ok = 0,
-    /// Delete: the key was absent.
+    /// The key to delete did not exist.
     NotFound = 1,
-    /// Compare, compare-and-set: the key holds something else; nothing was written.
+    /// A compare or compare-and-set found an unexpected value; nothing was written.
     CompareFailed = 2,
     /// The group does not serve the key's slot, or the key is locked; nothing was done. The session caches this result,
     /// so a late duplicate is not executed even if the slot migrates back.
     WrongSlot = 3,
-    /// Increment: the value is not a decimal 64-bit integer.
+    /// The value to increment is not a decimal 64-bit integer.
     NotANumber = 4,
-    /// Increment: the sum leaves the 64-bit range.
+    /// An increment would overflow the 64-bit range.
     Overflow = 5,
     /// The value would exceed the size limit, and nothing was written; or a read found a string too long to return.
     ValueTooLarge = 6,

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use sunstar_base::signal;
 
-use super::wait::Wait;
-use crate::api::allowance::NoMemory;
+use super::wait::WaitCondition;
+use crate::api::memory_budget::OutOfMemory;
 
 /// Whether a command has succeeded. Its reply is written separately.
 pub(crate) type Outcome = Result<(), Failure>;
@@ -18,7 +18,7 @@ pub(crate) enum Failure {
     /// An error for a limit of Sunstar's own, which Redis does not have.
     Limit(Cow<'static, str>),
     /// The call needs more memory than its log entry's limit allows.
-    NoMemory(NoMemory),
+    NoMemory(OutOfMemory),
     /// A value would be too long.
     TooLarge,
     /// A key is in a slot that the group does not serve.
@@ -26,7 +26,7 @@ pub(crate) enum Failure {
     /// A key is locked. The call is undone, and its client sends it again.
     Locked,
     /// A blocking command found no element and must wait. Handled internally, and never sent to a client.
-    WouldBlock(Box<Wait>),
+    WouldBlock(Box<WaitCondition>),
 }
 
 pub(crate) const SYNTAX: Failure = static_error("ERR syntax error");
@@ -44,7 +44,7 @@ pub(crate) const fn static_error(text: &'static str) -> Failure {
     Failure::Error(Cow::Borrowed(text))
 }
 
-pub(crate) const fn formatted(text: String) -> Failure {
+pub(crate) const fn owned_error(text: String) -> Failure {
     Failure::Error(Cow::Owned(text))
 }
 
@@ -57,9 +57,9 @@ pub(crate) const fn over_limit(text: String) -> Failure {
     Failure::Limit(Cow::Owned(text))
 }
 
-impl From<NoMemory> for Failure {
-    fn from(shortage: NoMemory) -> Self {
-        Self::NoMemory(shortage)
+impl From<OutOfMemory> for Failure {
+    fn from(oom: OutOfMemory) -> Self {
+        Self::NoMemory(oom)
     }
 }
 
@@ -92,12 +92,12 @@ impl Failure {
 /// Returns the error for too many or too few arguments. `name` is as clients write it, with a subcommand after a `|`.
 pub(crate) fn wrong_arity(name: &[u8]) -> Failure {
     let name = String::from_utf8_lossy(name).to_lowercase();
-    formatted(format!("ERR wrong number of arguments for '{name}' command"))
+    owned_error(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
 pub(crate) fn invalid_expiry(name: &[u8]) -> Failure {
     let name = String::from_utf8_lossy(name).to_lowercase();
-    formatted(format!("ERR invalid expire time in '{name}' command"))
+    owned_error(format!("ERR invalid expire time in '{name}' command"))
 }
 
 /// Returns the error for a command that does not exist.
@@ -114,14 +114,14 @@ pub(crate) fn unknown_command(arguments: &[&[u8]]) -> Failure {
         shown.extend(["'", &argument, "' "]);
     }
     let name = text(arguments[0], QUOTED_BYTES_MAX);
-    formatted(signal::unknown_command(&name, &shown))
+    owned_error(signal::unknown_command(&name, &shown))
 }
 
 /// Returns the error for a subcommand that does not exist.
 pub(crate) fn unknown_subcommand(arguments: &[&[u8]]) -> Failure {
     let (name, sub) = (arguments[0], &arguments[1][..arguments[1].len().min(QUOTED_BYTES_MAX)]);
     let (name, sub) = (String::from_utf8_lossy(name), String::from_utf8_lossy(sub));
-    formatted(format!("ERR unknown subcommand '{sub}'. Try {name} HELP."))
+    owned_error(format!("ERR unknown subcommand '{sub}'. Try {name} HELP."))
 }
 
 /// The approximate limit, in bytes, on the name or arguments quoted in an error message.

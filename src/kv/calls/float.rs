@@ -1,4 +1,4 @@
-//! Doubles as Redis reads and prints them.
+//! Parses and formats doubles exactly as Redis does.
 //!
 //! Replicas agree on scores because parsing, addition and multiplication are correctly rounded on every machine.
 

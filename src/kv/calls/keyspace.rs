@@ -1,4 +1,4 @@
-//! The keys as commands see them: none that has expired, and none outside the scope of the call.
+//! A command's view of the keys, which hides expired keys and keys outside the call's database and slots.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -15,22 +15,24 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::effects::EventType;
 use sunstar_store::encoding::content_hash;
-use sunstar_store::slots::{Access, BATCH, KeyCursor, SlotTables, WatchMark, prefetch_keys};
+use sunstar_store::slots::{
+    AccessKind, KeyCursor, PREFETCH_BATCH, SlotTables, WatchMark, prefetch_keys,
+};
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
-use super::created::ReadyKeys;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, over_limit};
+use super::key_usage::{KeyUsage, LockRole};
+use super::ready_keys::ReadyKeys;
 use super::remote::RemoteCalls;
 use super::reply::Reply;
-use super::usage::{KeyUsage, LockRole};
-use super::wait::Attempt;
+use super::wait::WaitAttempt;
 use super::work;
-use crate::api::allowance::Budget;
 use crate::api::command::Position;
 use crate::api::limits::Limits;
+use crate::api::memory_budget::MemoryBudget;
 use crate::locks::conflicts::Conflict;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::{CallSavepoint, State};
@@ -44,14 +46,14 @@ pub(crate) struct Keyspace<'a> {
     state_access: StateAccess<'a>,
     /// The function that runs any command. Scripts and transactions use it, so no handler imports the handler table.
     pub(crate) dispatcher: Handler,
-    /// The call's original dispatcher. A multi-slot transaction step temporarily wraps it.
+    /// The call's original command dispatcher, kept while a multi-slot transaction step wraps `dispatcher`.
     pub(crate) base_dispatcher: Handler,
     /// The call's slot, whose clock is used. In a multi-slot call, the slot of the current command's first key.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
     pub(crate) log_origin: LogOrigin,
     pub(crate) limits: &'a Limits,
-    pub(crate) budget: Budget,
+    pub(crate) budget: MemoryBudget,
     /// The call's memory use outside the tables, the journal and `remote_calls`, in bytes (see `memory`).
     pub(crate) working_bytes: usize,
     /// Whether a command of the call stores client data, which bars the call from the memory reserve.
@@ -64,7 +66,7 @@ pub(crate) struct Keyspace<'a> {
     /// The source code of the scripts that the call refers to, by SHA-1.
     pub(crate) script_sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// Whether a blocking command may wait.
-    pub(crate) blocking: Attempt,
+    pub(crate) wait_attempt: WaitAttempt,
     /// The stream IDs after which a blocked `XREAD` reads when it runs again; otherwise empty.
     pub(crate) stream_positions: Vec<StreamId>,
     /// The milliseconds until a blocked command can be served, if the passage of time alone will unblock it.
@@ -84,7 +86,7 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) may_cross_groups: bool,
     /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's primary slot.
     pub(crate) remote_calls: Option<Box<RemoteCalls>>,
-    /// During a trial run at a gateway: the state that the dispatcher needs to fetch keys (`commands/rehearsal`).
+    /// During a trial run at a gateway: the state that the dispatcher needs to fetch keys (`commands/trial_run`).
     pub(crate) trial_run_state: Option<Box<dyn Any>>,
     /// The slot range to which keyspace-wide commands are restricted during a transaction step.
     pub(crate) slot_range: Option<RangeInclusive<Slot>>,
@@ -99,7 +101,7 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) pinned_seeds_per_slot: Option<bool>,
 }
 
-/// Executes a command whose arity and keys were checked. A command that fails changes nothing.
+/// A function that executes a command whose arity and keys are already checked. On failure it changes nothing.
 pub(crate) type Handler = fn(&mut Keyspace<'_>, Args<'_>, &mut Reply) -> Outcome;
 
 /// Read-only or mutable access to the state.
@@ -129,7 +131,7 @@ pub(crate) struct DatabaseKey<'a> {
 pub(crate) struct CallContext<'a> {
     pub(crate) log_origin: LogOrigin,
     pub(crate) limits: &'a Limits,
-    pub(crate) budget: Budget,
+    pub(crate) budget: MemoryBudget,
 }
 
 impl<'a> Keyspace<'a> {
@@ -179,7 +181,7 @@ impl<'a> Keyspace<'a> {
             touches_keys: true,
             read_keys: None,
             script_sources: BTreeMap::new(),
-            blocking: Attempt::NoWait,
+            wait_attempt: WaitAttempt::NoWait,
             stream_positions: Vec::new(),
             unblocks_in_ms: None,
             ready_keys: ReadyKeys::new(),
@@ -340,13 +342,13 @@ impl<'a> Keyspace<'a> {
         self.tables().database_map(slot).stored_number(self.scope.database)
     }
 
-    /// Prefetches up to [`BATCH`] keys into the CPU cache before they are used one by one.
+    /// Prefetches up to [`PREFETCH_BATCH`] keys into the CPU cache before they are used one by one.
     pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let mut located = [Location::default(); BATCH];
+        let mut located = [Location::default(); PREFETCH_BATCH];
         let count =
             located.iter_mut().zip(keys).map(|(at, key)| *at = Location::of_key(key)).count();
-        let intent = if self.is_in_log_entry() { Access::Write } else { Access::Read };
-        prefetch_keys(self.tables(), &located[..count], intent);
+        let access = if self.is_in_log_entry() { AccessKind::Write } else { AccessKind::Read };
+        prefetch_keys(self.tables(), &located[..count], access);
     }
 
     #[inline]
@@ -475,8 +477,9 @@ impl<'a> Keyspace<'a> {
         names: Option<&[&[u8]]>,
     ) -> Result<Collection<'e>, Failure> {
         let Some(entry) = entry else { return Ok(Collection::new(kind)) };
-        let held = entry.collection().filter(|held| held.kind() == kind).ok_or(WRONG_TYPE)?;
-        Ok(self.without_expired_fields(key, held, names))
+        let current =
+            entry.collection().filter(|current| current.kind() == kind).ok_or(WRONG_TYPE)?;
+        Ok(self.without_expired_fields(key, current, names))
     }
 
     /// Returns a key's collection without its expired fields. `names`: the only fields accessed, if known.
@@ -484,13 +487,13 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn without_expired_fields<'e>(
         &self,
         key: &[u8],
-        held: Collection<'e>,
+        current: Collection<'e>,
         names: Option<&[&[u8]]>,
     ) -> Collection<'e> {
-        if held.has_deadlines() {
-            self.tables().hide_expired_fields(self.slot_of(key), held, names)
+        if current.has_deadlines() {
+            self.tables().hide_expired_fields(self.slot_of(key), current, names)
         } else {
-            held
+            current
         }
     }
 
@@ -507,12 +510,12 @@ impl<'a> Keyspace<'a> {
         edit: impl FnOnce(&mut Collection<'_>) -> T,
     ) -> Result<T, Failure> {
         let mut cursor = self.key_cursor(key);
-        let held = cursor.entry().map(Entry::kind);
-        if held.is_some_and(|held| held != Some(kind)) {
+        let current = cursor.entry().map(Entry::kind);
+        if current.is_some_and(|current| current != Some(kind)) {
             return Err(WRONG_TYPE);
         }
         let result = cursor.edit(kind, edit);
-        if held.is_none() {
+        if current.is_none() {
             self.signal_key_ready(key, kind);
         }
         Ok(result)
@@ -529,18 +532,18 @@ impl<'a> Keyspace<'a> {
         self.key_cursor(key).put_collection(collection, expiry);
     }
 
-    /// Copies `entry` from another slot to `key`. Expiries are shifted by `behind`, that slot's clock lag in milliseconds.
-    pub(crate) fn store_copy(&mut self, key: &[u8], entry: &Entry, expiry: u64, behind: i64) {
+    /// Copies `entry` from another slot to `key`. Expiries are shifted by `lag_ms`, that slot's clock lag in milliseconds.
+    pub(crate) fn store_copy(&mut self, key: &[u8], entry: &Entry, expiry: u64, lag_ms: i64) {
         if let Some(kind) = entry.kind() {
             self.signal_key_ready(key, kind);
         }
-        let expiry = if expiry == 0 { 0 } else { expiry.saturating_add_signed(behind).max(1) };
-        self.key_cursor(key).put_copy(entry, behind, expiry);
+        let expiry = if expiry == 0 { 0 } else { expiry.saturating_add_signed(lag_ms).max(1) };
+        self.key_cursor(key).put_copy(entry, lag_ms, expiry);
     }
 
     /// Schedules the clients blocked on `key` to be served after the call.
     pub(crate) fn signal_key_ready(&mut self, key: &[u8], kind: Kind) {
-        if self.tables().slot_totals(self.slot_of(key)).0.marker_count > 0 {
+        if self.tables().slot_totals(self.slot_of(key)).0.transient_count > 0 {
             self.ready_keys.push(kind, self.scope.database, key);
         }
     }
@@ -613,8 +616,9 @@ impl<'a> Keyspace<'a> {
 
     /// Like [`Self::write_at`], but does not mark the key as changed if the bytes are already equal.
     pub(crate) fn write_if_changed(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
-        let held = self.entry(key).and_then(Entry::text);
-        if !held.is_some_and(|held| held.matches_at(at, bytes)) || !self.has_watch_marks() {
+        let current = self.entry(key).and_then(Entry::text);
+        if !current.is_some_and(|current| current.matches_at(at, bytes)) || !self.has_watch_marks()
+        {
             self.write_at(key, at, bytes);
         }
     }
@@ -653,9 +657,9 @@ impl<'a> Keyspace<'a> {
 
     /// Removes a key; returns whether it was there.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
-        let there = self.contains(key);
+        let exists = self.contains(key);
         self.key_cursor(key).remove();
-        there
+        exists
     }
 
     /// Returns whether to use the Redis-compatible replies where cluster version 1 differed. A log entry's replies are
@@ -689,7 +693,7 @@ impl<'a> Keyspace<'a> {
         matches!(self.state_access, StateAccess::Write(_))
     }
 
-    /// Returns the keys of all slots.
+    /// Returns the tables that hold the keys of all slots.
     pub(crate) fn tables(&self) -> &SlotTables {
         &self.state().tables
     }

@@ -56,9 +56,9 @@ pub(crate) struct ScriptRequest<'a> {
 impl ScriptRequest<'_> {
     /// Stores the predictions for later requests that follow from this request's reply.
     pub(crate) fn record_reply_hints(&self, reply: &[u8], hints: &mut ReplyHints) {
-        let own = self.signature(self.args[0], self.args.len());
+        let signature = self.signature(self.args[0], self.args.len());
         match self.args {
-            [b"INCR", _] => return hints.replace(own, reply),
+            [b"INCR", _] => return hints.replace(signature, reply),
             [b"SET", _, value, ..] if value.len() <= HINT_VALUE_BYTES_MAX => {
                 let length = format!("${}\r\n", value.len());
                 let reply = [length.as_bytes(), value, b"\r\n"].concat();
@@ -69,25 +69,25 @@ impl ScriptRequest<'_> {
         if Command::by_name(self.args[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
             hints.replace(self.signature(b"EXISTS", 2), b":1\r\n");
         }
-        // A request with no argument but its key needs no exact-match prediction: the one per command and key covers it.
+        // If the key is the only argument, the hint stored per command and key already matches the request exactly.
         if self.args.len() > 2 {
             hints.insert_if_absent(self.digest, reply);
         }
-        hints.insert_if_absent(own, reply);
+        hints.insert_if_absent(signature, reply);
     }
 
     /// Predicts the reply from an identical earlier request, or else from one with the same command and key.
     pub(crate) fn predict_reply(&self, hints: &mut ReplyHints) -> Option<Vec<u8>> {
-        let own = self.signature(self.args[0], self.args.len());
+        let signature = self.signature(self.args[0], self.args.len());
         if let [b"INCR", _] = self.args {
             // The predicted counter value is stored separately from the last real reply.
-            let last = hints.get(self.digest).or_else(|| hints.get(own))?;
+            let last = hints.get(self.digest).or_else(|| hints.get(signature))?;
             let last = decimal::read(last[1..].trim_ascii_end()).unwrap_or(0);
             let next = format!(":{}\r\n", last.saturating_add(1));
             hints.replace(self.digest, next.as_bytes());
             return Some(next.into_bytes());
         }
-        hints.get(self.digest).or_else(|| hints.get(own)).map(<[u8]>::to_vec)
+        hints.get(self.digest).or_else(|| hints.get(signature)).map(<[u8]>::to_vec)
     }
 
     /// Hashes a command name, the request's key and the argument count, which often determines the reply's type.

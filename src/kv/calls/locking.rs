@@ -6,10 +6,10 @@ use sunstar_store::table::{Location, Name};
 
 use super::arguments::Args;
 use super::failure::{Failure, Outcome};
+use super::key_usage::{KeyUsage, LockRole};
 use super::keyspace::Keyspace;
-use super::usage::{KeyUsage, LockRole};
 use crate::locks::conflicts::{Conflict, LockRequester, lock_for};
-use crate::locks::queue::WantedKeys;
+use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
 
 impl Keyspace<'_> {
@@ -66,10 +66,12 @@ impl Keyspace<'_> {
         if self.key_usage.role == LockRole::Transaction
             && let Some(entry) = tables.entry_if_may_expire(slot, name)
         {
-            let date = |deadline: u64| deadline.saturating_add_signed(tables.wall_offset_ms(slot));
-            let [passed, coming] = tables.deadlines_around(slot, entry).map(|it| it.map(date));
+            let to_unix_ms =
+                |deadline: u64| deadline.saturating_add_signed(tables.wall_offset_ms(slot));
+            let [passed, upcoming] =
+                tables.deadlines_around(slot, entry).map(|it| it.map(to_unix_ms));
             self.key_usage.expiries.update(|(last, next)| {
-                (last.max(passed.unwrap_or(0)), next.min(coming.unwrap_or(u64::MAX)))
+                (last.max(passed.unwrap_or(0)), next.min(upcoming.unwrap_or(u64::MAX)))
             });
         }
         self.check_lock(lock_for(tables, at, name, mode))
@@ -95,10 +97,10 @@ impl Keyspace<'_> {
             KeyLock::normalize(&mut keys);
         }
         keys.push(key);
-        self.blocker_of(key).map_or(Ok(()), |conflict| Err(self.conflict(conflict)))
+        self.lock_conflict(key).map_or(Ok(()), |conflict| Err(self.conflict(conflict)))
     }
 
-    pub(crate) fn blocker_of(&self, key: KeyLock) -> Option<Conflict> {
+    pub(crate) fn lock_conflict(&self, key: KeyLock) -> Option<Conflict> {
         let KeyUsage { lock_requester, ref owned_locks, .. } = self.key_usage;
         let conflict = lock_requester.blocking_lock(self.tables(), key)?;
         if key.is_within(owned_locks) {
@@ -111,7 +113,7 @@ impl Keyspace<'_> {
     /// Fails unless every key of the database is in scope, and may be read.
     pub(crate) fn check_all_slots_readable(&self) -> Outcome {
         let (tables, key) = (self.tables(), KeyLock::of_all_slots(LockMode::Shared));
-        if !(self.scope.is_across && tables.has_all_slots()) || self.remote_calls.is_some() {
+        if !(self.scope.is_across && tables.owns_all_slots()) || self.remote_calls.is_some() {
             return Err(Failure::SlotNotServed);
         }
         match tables.has_locked_slots() {
@@ -122,7 +124,7 @@ impl Keyspace<'_> {
     }
 
     /// Runs `work` with `usage` as the call's lock-tracking state. Returns the result and the updated `usage`.
-    pub(crate) fn with_usage<T>(
+    pub(crate) fn with_key_usage<T>(
         &mut self,
         usage: KeyUsage,
         work: impl FnOnce(&mut Self) -> T,
@@ -135,7 +137,7 @@ impl Keyspace<'_> {
     /// Aborts a multi-slot transaction step, so the transaction falls back to one step per slot. Scripts cannot catch this.
     #[cold]
     pub(crate) fn abort_step(&mut self) -> Failure {
-        self.key_usage.group_step.iter_mut().for_each(|it| it.needs_fallback = true);
+        self.key_usage.group_step.iter_mut().for_each(|it| it.needs_per_slot_steps = true);
         Failure::Locked
     }
 
@@ -152,6 +154,6 @@ impl Keyspace<'_> {
         let awaits_one = keys.is_empty() || self.key_usage.may_get_reservation;
         let awaited_owner = if awaits_one { conflict.owner } else { 0 };
         keys.push(conflict.key);
-        WantedKeys { awaited_owner, keys }.into_bytes(self.tables())
+        WantedLocks { awaited_owner, keys }.into_bytes(self.tables())
     }
 }

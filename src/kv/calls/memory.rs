@@ -85,16 +85,18 @@ impl Keyspace<'_> {
         self.check_maxmemory()?;
         // The transaction's prepare records in the group's other slots are padded to the size that their writes will
         // add. Only a nearly full group has to search for those records.
-        let (tables, room) = (self.tables(), &self.budget);
+        let (tables, budget) = (self.tables(), &self.budget);
         let records = tables.memory().saturating_sub(after);
-        if !self.adds_data || after <= before || room.check_data_with_extra(tables, records).is_ok()
+        if !self.adds_data
+            || after <= before
+            || budget.check_data_with_extra(tables, records).is_ok()
         {
             return Ok(());
         }
-        let own = tables.locks().filter(|it| it.kind == LockKind::Prepared && it.owner == nonce);
+        let locks = tables.locks().filter(|it| it.kind == LockKind::Prepared && it.owner == nonce);
         let prepared =
-            own.filter_map(|it| tables.lock_record(it)?.text()).map(|it| it.len() as u64);
-        Ok(room.check_data_with_extra(tables, prepared.sum())?)
+            locks.filter_map(|it| tables.lock_record(it)?.text()).map(|it| it.len() as u64);
+        Ok(budget.check_data_with_extra(tables, prepared.sum())?)
     }
 
     /// Returns a reply size that is sure to fit in memory, for commands that can return less. This lets clients drain a
@@ -103,13 +105,13 @@ impl Keyspace<'_> {
         // Use a quarter of the free memory: delivered stream entries may take three times their size in the pending list.
         self.budget
             .final_attempt_headroom(self.tables().memory())
-            .map_or(usize::MAX, |left| size(left / 4))
+            .map_or(usize::MAX, |left| to_usize(left / 4))
     }
 
     /// Returns the largest size that [`Self::check_memory`] accepts.
     #[inline]
     pub(crate) fn free_bytes(&self) -> usize {
-        size(self.budget.remaining_bytes(self.used_bytes()))
+        to_usize(self.budget.remaining_bytes(self.used_bytes()))
     }
 
     /// Fails if a command that is building this collection has used up its work or its memory.
@@ -118,7 +120,7 @@ impl Keyspace<'_> {
             return Ok(());
         }
         work::check_limits(0)?;
-        self.check_memory(size(result.memory_cost().under(self.rules())))
+        self.check_memory(to_usize(result.memory_cost().under(self.rules())))
     }
 
     /// Creates an empty reply in `buffer`, for a script or another command to read. It may use only half of the
@@ -143,16 +145,17 @@ impl Keyspace<'_> {
     }
 
     fn client_reply_limit(&self) -> ReplyLimit {
-        let (may_be_long, room) = (self.owner_id.is_some(), self.free_bytes());
+        let (may_be_long, free_bytes) = (self.owner_id.is_some(), self.free_bytes());
         if self.is_in_log_entry() {
-            return self.reply_limit(may_be_long, room.max(size(self.tables().memory())));
+            return self.reply_limit(may_be_long, free_bytes.max(to_usize(self.tables().memory())));
         }
-        // The reply gets this group's share of the read memory. Unpacking streams may also use the shares of empty groups.
-        let share = size(self.state().read_reply_bytes_max);
+        // A reply is limited to this group's share of the node's read memory; unpacked streams may add empty groups'
+        // shares.
+        let share = to_usize(self.state().read_reply_bytes_max);
         let bound = self.reply_limit(may_be_long, share);
-        let part = || room / self.state().reads_sharing_budget;
+        let part = || free_bytes / self.state().reads_sharing_budget;
         if may_be_long {
-            bound.with_ceiling(part().max(share), self.budget.exhausted())
+            bound.with_ceiling(part().max(share), self.budget.exhausted_error())
         } else {
             bound
         }
@@ -165,15 +168,16 @@ impl Keyspace<'_> {
     }
 
     #[inline]
-    fn reply_limit(&self, may_be_long: bool, room: usize) -> ReplyLimit {
+    fn reply_limit(&self, may_be_long: bool, free_bytes: usize) -> ReplyLimit {
         let bound = ReplyLimit::for_state_size(may_be_long.then(|| self.state().data_bytes()));
         if !self.charges_working_memory() {
             return bound;
         }
-        let (room, shortage) = (room.max(UNCOUNTED_WORKING_BYTES), self.budget.exhausted());
-        let bound = bound.capped_at(room, shortage);
+        let (free_bytes, oom) =
+            (free_bytes.max(UNCOUNTED_WORKING_BYTES), self.budget.exhausted_error());
+        let bound = bound.capped_at(free_bytes, oom);
         if may_be_long && self.unpacking_raises_limits() {
-            bound.with_ceiling(room, shortage)
+            bound.with_ceiling(free_bytes, oom)
         } else {
             bound
         }
@@ -181,6 +185,6 @@ impl Keyspace<'_> {
 }
 
 #[inline]
-pub(crate) fn size(bytes: u64) -> usize {
+pub(crate) fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }

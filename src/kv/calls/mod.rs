@@ -1,26 +1,26 @@
 //! The execution context of the handlers in `commands`: the keys that a call sees, its arguments, its reply or failure,
 //! and its limits.
 //!
-//! A call's work is charged to the meter (`work`), and a call that meets a limit is undone (`whole`).
+//! A call's work is charged to the meter (`work`), and a call that exceeds a limit is rolled back (`atomicity`).
 
+mod access_stats;
 pub(crate) mod arguments;
+pub(crate) mod atomicity;
 pub(crate) mod call;
-mod created;
 pub(crate) mod failure;
 pub(crate) mod float;
+pub(crate) mod inline_args;
+pub(crate) mod key_usage;
 pub(crate) mod keyspace;
 pub(crate) mod legacy;
 mod locking;
 pub(crate) mod memory;
 pub(crate) mod named_keys;
 pub(crate) mod number;
+mod ready_keys;
 pub(crate) mod remote;
 pub(crate) mod reply;
-pub(crate) mod usage;
-mod uses;
 pub(crate) mod wait;
-pub(crate) mod whole;
-pub(crate) mod words;
 pub(crate) mod work;
 
 pub(crate) use self::arguments::Args;

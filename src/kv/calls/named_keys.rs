@@ -9,7 +9,7 @@ use sunstar_store::table::{Location, Name};
 use sunstar_txn::envelope::{CallArgs, Envelope, strip_once_envelope};
 
 use super::arguments::{Args, split_exec_args};
-use super::words::Arguments;
+use super::inline_args::Arguments;
 
 /// The nesting limit for calls, so a crafted call cannot overflow the stack. Gateways never nest this deep.
 const NESTING_MAX: u32 = 12;

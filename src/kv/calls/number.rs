@@ -1,4 +1,4 @@
-//! Numbers as Redis reads them.
+//! Parses integers and decimals by the rules of Redis.
 
 use sunstar_base::decimal;
 
@@ -54,14 +54,14 @@ impl Decimal {
         if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
             return None;
         }
-        let behind = i64::try_from(fraction.len()).ok()?;
-        let shift = i64::from(exponent) - behind + FRACTION_DIGITS;
+        let fraction_len = i64::try_from(fraction.len()).ok()?;
+        let shift = i64::from(exponent) - fraction_len + FRACTION_DIGITS;
         let units = scale_digits(digits.trim_start_matches('0').as_bytes(), shift)?;
         Some(Self(if negative { -units } else { units }))
     }
 
     /// Adds two decimals; `None` if the sum is out of range.
-    pub(crate) fn plus(self, other: Self) -> Option<Self> {
+    pub(crate) fn checked_add(self, other: Self) -> Option<Self> {
         Self::from_fixed_point(self.0.checked_add(other.0)?)
     }
 
@@ -128,7 +128,9 @@ mod tests {
     #[test]
     fn decimals_are_exact() {
         let sum = |a: &str, b: &str| {
-            Decimal::parse(a.as_bytes())?.plus(Decimal::parse(b.as_bytes())?).map(Decimal::text)
+            Decimal::parse(a.as_bytes())?
+                .checked_add(Decimal::parse(b.as_bytes())?)
+                .map(Decimal::text)
         };
         let sums = [
             ("10.50", "0.1", "10.6"),

@@ -21,8 +21,8 @@ use super::legacy::ReplyHints;
 /// The first byte of a prepared reply whose request exceeded a limit. The error message follows.
 pub(crate) const LIMIT_ERROR_TAG: u8 = 0;
 
-/// The number of guessed replies allowed to a script, plus two per real reply. This ends loops that await a change.
-const GUESSED_REPLIES_BASE: usize = 256;
+/// A script may get this many guessed replies, plus two per real reply. The limit ends loops that poll for a change.
+const BASE_GUESS_LIMIT: usize = 256;
 
 /// The number of a slot's stale prepared replies that are searched when guessing a reply.
 const REPLY_SEARCH_WINDOW: usize = 32;
@@ -37,7 +37,7 @@ const REPLY_MEMORY_FACTOR: usize = 2;
 pub(crate) struct RemoteCalls {
     prepared_replies: Vec<u8>,
     by_slot: BTreeMap<Slot, SlotCalls>,
-    /// The bytes of all requests, including one that is about to be made.
+    /// The total size in bytes of the requests to other slots, including one that is about to be made.
     pub(crate) request_bytes: usize,
     answered_count: usize,
     guessed_reply_count: usize,
@@ -78,16 +78,17 @@ pub(crate) fn digest_of(request: &[u8]) -> u64 {
 }
 
 impl RemoteCalls {
-    /// Creates the initial state from `receipts`: each slot's prepared replies, as a length-prefixed argument.
-    pub(crate) fn new(receipts: &[u8]) -> Option<Self> {
-        let mut remote = Self { prepared_replies: receipts.to_vec(), ..Self::default() };
+    /// Creates the initial state from `replies`: each slot's prepared replies, as a length-prefixed argument.
+    pub(crate) fn new(replies: &[u8]) -> Option<Self> {
+        let mut remote = Self { prepared_replies: replies.to_vec(), ..Self::default() };
         let mut end = 0;
-        for mut receipt in if receipts.is_empty() { Vec::new() } else { arguments_of(receipts)? } {
-            end += size_of::<u32>() + receipt.len();
-            let slot = take_slot(&mut receipt)?;
-            let asked =
-                SlotCalls { unread_replies: end - receipt.len()..end, ..SlotCalls::default() };
-            remote.by_slot.insert(slot, asked);
+        for mut slot_replies in if replies.is_empty() { Vec::new() } else { arguments_of(replies)? }
+        {
+            end += size_of::<u32>() + slot_replies.len();
+            let slot = take_slot(&mut slot_replies)?;
+            let calls =
+                SlotCalls { unread_replies: end - slot_replies.len()..end, ..SlotCalls::default() };
+            remote.by_slot.insert(slot, calls);
         }
         Some(remote)
     }
@@ -101,19 +102,19 @@ impl RemoteCalls {
     pub(crate) fn request(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
         sunstar_meter::charge_bytes(30, request.len());
         let slot = self.slot_ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
-        let asked = self.by_slot.entry(slot).or_default();
-        if asked.requests.is_empty() {
-            asked.first_request_index = self.answered_count + self.guessed_reply_count;
+        let calls = self.by_slot.entry(slot).or_default();
+        if calls.requests.is_empty() {
+            calls.first_request_index = self.answered_count + self.guessed_reply_count;
         }
-        push_argument(&mut asked.requests, request);
-        let mut rest = &self.prepared_replies[asked.unread_replies.clone()];
-        let is_same = !asked.has_guessed_reply && take_word(&mut rest) == Some(digest_of(request));
+        push_argument(&mut calls.requests, request);
+        let mut rest = &self.prepared_replies[calls.unread_replies.clone()];
+        let is_same = !calls.has_guessed_reply && take_word(&mut rest) == Some(digest_of(request));
         let Some(reply) = take_argument(&mut rest).filter(|_| is_same) else {
-            asked.has_guessed_reply = true;
+            calls.has_guessed_reply = true;
             self.guessed_reply_count += 1;
             return Ok(None);
         };
-        asked.unread_replies.start = asked.unread_replies.end - rest.len();
+        calls.unread_replies.start = calls.unread_replies.end - rest.len();
         self.answered_count += 1;
         match reply {
             [LIMIT_ERROR_TAG, text @ ..] => {
@@ -126,16 +127,16 @@ impl RemoteCalls {
     /// Guesses a reply by searching the slot's remaining prepared replies for an identical request. Different requests
     /// preceded it this time, but they rarely affect its reply.
     pub(crate) fn earlier_reply(&mut self, slot: Slot, digest: u64) -> Option<Vec<u8>> {
-        let asked = self.by_slot.get_mut(&slot)?;
-        let mut rest = &self.prepared_replies[asked.unread_replies.clone()];
+        let calls = self.by_slot.get_mut(&slot)?;
+        let mut rest = &self.prepared_replies[calls.unread_replies.clone()];
         let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
         let (_, reply) = replies.take(REPLY_SEARCH_WINDOW).find(|&(own, _)| own == digest)?;
-        asked.unread_replies.start = asked.unread_replies.end - rest.len();
+        calls.unread_replies.start = calls.unread_replies.end - rest.len();
         (!matches!(reply, [] | [LIMIT_ERROR_TAG | b'-', ..])).then(|| reply.to_vec())
     }
 
     pub(crate) const fn check_guess_limit(&self) -> Result<(), Failure> {
-        if self.guessed_reply_count > GUESSED_REPLIES_BASE + 2 * self.answered_count {
+        if self.guessed_reply_count > BASE_GUESS_LIMIT + 2 * self.answered_count {
             return Err(static_limit("ERR no client is told this"));
         }
         Ok(())
@@ -161,12 +162,12 @@ impl RemoteCalls {
 
     /// Returns the slots that the call has sent requests to, including all slots that their prepare records cover.
     pub(crate) fn slots(&self) -> Vec<Slot> {
-        let asked: Vec<_> = self.requested_slots().map(|(slot, _)| slot).collect();
+        let requested: Vec<_> = self.requested_slots().map(|(slot, _)| slot).collect();
         let kept = self
             .record_slots
             .as_ref()
-            .map(|all| all.represented_slots(|it| asked.binary_search(&it).is_ok()));
-        kept.unwrap_or(asked)
+            .map(|all| all.represented_slots(|it| requested.binary_search(&it).is_ok()));
+        kept.unwrap_or(requested)
     }
 
     fn requested_slots(&self) -> impl Iterator<Item = (Slot, &SlotCalls)> {

@@ -11,7 +11,7 @@ use sunstar_store::string::{LongString, StrRef};
 
 use super::failure::{Failure, over_limit, static_limit};
 use super::float;
-use crate::api::allowance::NoMemory;
+use crate::api::memory_budget::OutOfMemory;
 use crate::state::reply_parts::ReplyParts;
 
 /// The size limit of a multi-element reply that must fit one frame. It leaves space for a transaction's later replies.
@@ -52,8 +52,8 @@ pub(crate) struct ReplyLimit {
     bytes: usize,
     /// The maximum to which `bytes` grows as the call unpacks stream entries. At least `bytes`.
     ceiling_bytes: usize,
-    /// The call's available memory, and the shortage to report if that is what limits the reply.
-    memory_cap: Option<(usize, NoMemory)>,
+    /// The call's available memory in bytes, and the out-of-memory error to return if the reply exceeds it.
+    memory_cap: Option<(usize, OutOfMemory)>,
 }
 
 impl ReplyLimit {
@@ -70,20 +70,20 @@ impl ReplyLimit {
         Self { bytes, ceiling_bytes: bytes, memory_cap: None }
     }
 
-    /// Lowers the limit to `bytes` of available memory; exceeding that fails with `shortage`.
+    /// Lowers the limit to `bytes` of available memory. A longer reply fails with the given out-of-memory error.
     #[inline]
-    pub(crate) const fn capped_at(self, bytes: usize, shortage: NoMemory) -> Self {
+    pub(crate) const fn capped_at(self, bytes: usize, oom: OutOfMemory) -> Self {
         if bytes < self.bytes {
-            Self { bytes, ceiling_bytes: bytes, memory_cap: Some((bytes, shortage)) }
+            Self { bytes, ceiling_bytes: bytes, memory_cap: Some((bytes, oom)) }
         } else {
             self
         }
     }
 
-    /// Lets the limit grow by the bytes unpacked from streams, up to `ceiling`; exceeding that fails with `shortage`.
+    /// Lets the limit grow by the bytes unpacked from streams, up to `ceiling`. A longer reply fails with the given error.
     #[inline]
-    pub(crate) fn with_ceiling(self, ceiling: usize, shortage: NoMemory) -> Self {
-        let memory_cap = self.memory_cap.or(Some((ceiling, shortage)));
+    pub(crate) fn with_ceiling(self, ceiling: usize, oom: OutOfMemory) -> Self {
+        let memory_cap = self.memory_cap.or(Some((ceiling, oom)));
         Self { ceiling_bytes: ceiling.max(self.bytes), memory_cap, ..self }
     }
 
@@ -352,8 +352,8 @@ impl Reply {
     #[cold]
     pub(crate) fn too_long_error(&self) -> Failure {
         match self.limit.current_bytes() {
-            bytes if let Some((_, shortage)) = self.limit.memory_cap.filter(|it| it.0 <= bytes) => {
-                shortage.into()
+            bytes if let Some((_, oom)) = self.limit.memory_cap.filter(|it| it.0 <= bytes) => {
+                oom.into()
             }
             ELEMENTS_BYTES_MAX => REPLY_TOO_LONG,
             bytes => over_limit(format!(

@@ -7,7 +7,7 @@ use sunstar_store::encoding::content_hash;
 
 /// The stage at which a blocking command is being executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attempt {
+pub(crate) enum WaitAttempt {
     /// The command must not wait, as in a transaction.
     NoWait,
     First,
@@ -18,13 +18,13 @@ pub(crate) enum Attempt {
 
 /// The keys, stream positions and deadline that a blocking command waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
+pub(crate) struct WaitCondition {
     pub(crate) queue_ids: Vec<u64>,
     pub(crate) stream_positions: Vec<StreamId>,
     pub(crate) deadline: u64,
 }
 
-impl Wait {
+impl WaitCondition {
     pub(crate) fn new(database: u8, kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
         Self {
             queue_ids: keys.iter().map(|key| queue_id_of(kind, database, key)).collect(),

@@ -31,12 +31,12 @@ pub(crate) const LIST_SEARCH_COST_DIVISOR: usize = 32;
 pub(crate) const LEGACY_POLICY: MeterPolicy = MeterPolicy {
     elements_max: LEGACY_ELEMENTS_MAX,
     bytes_max: LEGACY_BYTES_MAX,
-    counts_surcharges: false,
+    counts_newer_costs: false,
 };
 const CURRENT_POLICY: MeterPolicy = MeterPolicy {
     elements_max: ELEMENTS_MAX,
     bytes_max: COMMAND_BYTES_MAX,
-    counts_surcharges: true,
+    counts_newer_costs: true,
 };
 
 #[inline]
@@ -44,16 +44,16 @@ pub(crate) const fn policy_for(rules: Rules) -> &'static MeterPolicy {
     if rules.meters_all_bytes() {
         &CURRENT_POLICY
     } else if rules.meters_calls() {
-        &MeterPolicy { counts_surcharges: false, ..CURRENT_POLICY }
+        &MeterPolicy { counts_newer_costs: false, ..CURRENT_POLICY }
     } else {
         &LEGACY_POLICY
     }
 }
 
 #[inline]
-pub(crate) fn start_meter(work_max: u64, terms: &'static MeterPolicy) {
+pub(crate) fn start_meter(work_max: u64, policy: &'static MeterPolicy) {
     meter::begin_call(work_max);
-    meter::set_policy(terms);
+    meter::set_policy(policy);
 }
 
 pub(crate) fn check_limits(elements: usize) -> Result<(), Failure> {
@@ -88,7 +88,7 @@ pub(crate) fn charge_command(args: &[&[u8]]) {
 #[inline]
 pub(crate) fn charge_parsing(text: &[u8]) {
     if text.len() > UNMETERED_PARSE_BYTES {
-        meter::surcharge(text.len() as u64 / 2);
+        meter::charge_newer_cost(text.len() as u64 / 2);
     }
 }
 

@@ -4,11 +4,11 @@ use sunstar_base::Slot;
 use sunstar_commands::{CallCommand, Command, Flags, Id};
 
 use super::collections::{hashes, lists, sets, sorted_sets};
-use super::cross::{elsewhere, everywhere};
+use super::cross::{all_slots, split};
 use super::keyspace::slots;
 use super::scripts::{self, builtins, registry};
 use super::transactions::{exec, once, watch};
-use super::{bitmaps, geo, hyperloglog, keys, load, notifications, streams, strings};
+use super::{bitmaps, geo, hyperloglog, keys, load_backup, notifications, streams, strings};
 use crate::calls::failure::wrong_arity;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -32,7 +32,7 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
             _ if space.remote_calls.is_none() => Err(failure),
             Id::CALL_RUN | Id::CALL_RUN_RO => handler(space, args, reply),
             id if id.is_keyed() || matches!(id, Id::CALL_MEMORY | Id::CALL_OBJECT) => {
-                elsewhere::run_cross_slot(space, args, reply)
+                split::run_cross_slot(space, args, reply)
             }
             _ => Err(failure),
         };
@@ -74,7 +74,7 @@ fn adds_data(space: &Keyspace<'_>, command: &Command) -> bool {
 
 const fn handler(id: Id) -> Handler {
     match id {
-        Id::SORT | Id::SORT_RO => elsewhere::sort,
+        Id::SORT | Id::SORT_RO => split::sort,
         Id::Bitmap(id) => bitmaps::handler(id),
         Id::Generic(id) => keys::handler(id),
         Id::Geo(id) => geo::handler(id),
@@ -103,10 +103,10 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_COUNTSLOT => slots::count_slot_keys,
         CallCommand::CALL_COUNTSLOTS => slots::count_slots,
         CallCommand::CALL_EXEC => exec::exec,
-        CallCommand::CALL_FLUSHSLOT => slots::flush,
-        CallCommand::CALL_KEYSPACE => everywhere::handle_keyspace_call,
+        CallCommand::CALL_FLUSHSLOT => slots::flush_slot,
+        CallCommand::CALL_KEYSPACE => all_slots::handle_keyspace_call,
         CallCommand::CALL_KEYSSLOT => slots::list_slot_keys,
-        CallCommand::CALL_LOADSLOT => load::load_slot,
+        CallCommand::CALL_LOADSLOT => load_backup::load_slot,
         CallCommand::CALL_MEMORY => keys::memory_usage,
         CallCommand::CALL_OBJECT => keys::object,
         CallCommand::CALL_ONCE => once::once,
@@ -118,7 +118,7 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_SCANSLOT => slots::scan,
         CallCommand::CALL_SCANSLOTS => slots::scan_slots,
         CallCommand::CALL_SESSION => once::handle_session,
-        CallCommand::CALL_SLOTHASH => load::slot_hash,
+        CallCommand::CALL_SLOTHASH => load_backup::slot_hash,
         CallCommand::CALL_STOPPED => scripts::ms_since_stop,
         CallCommand::CALL_SWAPSLOTS => slots::swap_slots,
         CallCommand::CALL_UNWATCH => watch::unwatch,

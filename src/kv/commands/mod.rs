@@ -23,7 +23,7 @@ mod bitmaps;
 pub(crate) mod blocking;
 mod collections;
 pub(crate) mod cross;
-mod describing;
+mod describe;
 pub(crate) mod dispatch;
 pub(crate) mod entry;
 mod geo;
@@ -31,14 +31,14 @@ mod hyperloglog;
 mod keys;
 mod keyspace;
 pub(crate) mod legacy;
-mod load;
+mod load_backup;
 pub(crate) mod native;
 mod notifications;
-pub(crate) mod rehearsal;
 mod scripts;
 mod streams;
 mod strings;
 mod transactions;
+pub(crate) mod trial_run;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Derives keyspace events from the command table and the keys that a command changed. Also `PUBLISH`, for scripts.
 
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_commands::Event::{
+use sunstar_commands::EventRule::{
     self, Append, ByHandler, ByOptions, Edit, EditOrNoop, Pair, Rename, Replace, Silent, Store,
     StoreEach, StoreTtl, Transfer,
 };
@@ -13,7 +13,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
-/// Handles `PUBLISH` and `SPUBLISH`. The reply is part of the state, so it cannot count subscribers.
+/// Handles `PUBLISH` and `SPUBLISH`. Always replies 0: the reply is replicated, so it cannot count subscribers.
 pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     // Only the message can be sent in chunks, so the channel name must fit one frame.
     if args[1].len() > VALUE_MAX {
@@ -79,7 +79,7 @@ pub(super) fn run_recording_events(
 }
 
 fn record_events(
-    event: Event,
+    event: EventRule,
     named: &[EventType],
     touches: &[KeyChange],
     recorder: &mut EventRecorder,
@@ -87,8 +87,8 @@ fn record_events(
     let mut add =
         |label, touch: &KeyChange| recorder.add_key_event(label, touch.database, &touch.key);
     for (position, touch) in touches.iter().enumerate() {
-        let has_lived = !touch.is_removed || matches!(event, ByHandler);
-        if has_lived && (touch.is_new || matches!(event, Replace(_) | Rename(..))) {
+        let has_existed = !touch.is_removed || matches!(event, ByHandler);
+        if has_existed && (touch.is_new || matches!(event, Replace(_) | Rename(..))) {
             add(NEW_KEY_EVENT, touch);
         }
         match event {

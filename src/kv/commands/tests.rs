@@ -1,19 +1,20 @@
 //! Tests each command family against Redis 7.4's replies, and that replicas with different histories agree.
 
+mod after_redis_7_2;
+mod atomicity;
 mod blocking;
 mod collections;
 mod commits;
 mod consumer_groups;
 mod cross;
-mod direct;
-mod draws;
+mod fast_path;
 mod fields;
 mod grouped;
 mod locks;
 mod long_elements;
 mod long_strings;
 mod memory;
-mod newer;
+mod randomness;
 mod recorded;
 mod repeats;
 mod scopes;
@@ -24,7 +25,6 @@ mod states;
 mod stream_versions;
 mod stream_work;
 mod streams;
-mod whole;
 mod work;
 
 use std::collections::BTreeMap;
@@ -39,14 +39,14 @@ use sunstar_txn::Transaction;
 use crate::{Answer, Command, Machine, Operation, SizeLimit, Status};
 
 /// A test fixture: a state machine with a clock and one session.
-struct Host {
+struct TestHost {
     machine: Machine,
     now_ms: u64,
     session: SessionId,
     sequence: u64,
 }
 
-impl Host {
+impl TestHost {
     fn new() -> Self {
         Self::at_version(ClusterVersion::NEWEST)
     }
@@ -176,7 +176,7 @@ fn reply_text(reply: &[u8]) -> String {
 
 #[test]
 fn string_commands_get_and_set_values_and_ranges() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "GET {t}a => _
          SET {t}a one => +OK
          GET {t}a => $3 one
@@ -222,7 +222,7 @@ fn string_commands_get_and_set_values_and_ranges() {
 
 #[test]
 fn counter_commands_match_redis() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "INCR {t}a => :1
          INCRBY {t}a 10 => :11
          DECR {t}a => :10
@@ -244,7 +244,7 @@ fn counter_commands_match_redis() {
 
 #[test]
 fn bitmap_commands_match_redis() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "SETBIT {t}a 7 1 => :0
          SETBIT {t}a 7 0 => :1
          SETBIT {t}a 100 1 => :0
@@ -286,7 +286,7 @@ fn bitmap_commands_match_redis() {
 
 #[test]
 fn lcs_matches_redis() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "MSET {t}a ohmytext {t}b mynewtext => +OK
          LCS {t}a {t}b => $6 mytext
          LCS {t}a {t}b LEN => :6
@@ -299,7 +299,7 @@ fn lcs_matches_redis() {
 
 #[test]
 fn generic_key_commands_match_redis() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "MSET {t}a 1 {t}b two => +OK
          EXISTS {t}a {t}a {t}none => :2
          TOUCH {t}a {t}b => :2
@@ -326,7 +326,7 @@ fn generic_key_commands_match_redis() {
 
 #[test]
 fn keys_expire_by_log_time() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_replies(
         "SET {t}a 1 PX 500 => +OK
          PTTL {t}a => :500
@@ -382,7 +382,7 @@ fn keys_expire_by_log_time() {
 
 #[test]
 fn expired_keys_vanish_at_once_and_are_removed_incrementally() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for key in 0..1_000 {
         assert_eq!(host.send(&format!("SET {{t}}{key} v PX 100")), "+OK");
     }
@@ -402,7 +402,7 @@ fn expired_keys_vanish_at_once_and_are_removed_incrementally() {
 
 #[test]
 fn absolute_expiries_use_the_logged_clock_offset() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.now_ms = 10_000;
     assert_eq!(host.send("SET {t}old x PXAT 10100"), "+OK");
     assert!(host.machine.set_wall_clock_offset(5_000_000));
@@ -421,7 +421,7 @@ fn absolute_expiries_use_the_logged_clock_offset() {
 
 #[test]
 fn read_path_changes_nothing_and_rejects_writes() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.send("SET {t}a 1");
     assert_eq!(host.read("GET {t}a"), (Status::Ok, "$1 1".to_owned()));
     for write in ["SET {t}a 2", "SESSION OPEN", "NOSUCH", "EXEC 0", "FLUSHSLOT", "get {t}a"] {
@@ -433,7 +433,7 @@ fn read_path_changes_nothing_and_rejects_writes() {
 
 #[test]
 fn values_too_large_are_refused_and_change_nothing() {
-    let mut host = Host::at_version(ClusterVersion::THIRD);
+    let mut host = TestHost::at_version(ClusterVersion::THIRD);
     let mut status = |args: &[&[u8]]| {
         let answer = host.apply(call_op(&call_of(args)));
         assert_eq!(answer.reply, None);
@@ -450,15 +450,15 @@ fn values_too_large_are_refused_and_change_nothing() {
 #[test]
 fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
     // This tests cluster version 1; later versions follow the rules in the `watch` module.
-    let mut host = Host::at_version(ClusterVersion::FIRST);
+    let mut host = TestHost::at_version(ClusterVersion::FIRST);
     host.assert_replies("SET {t}a 1 => +OK\n SET {t}b x => +OK");
     let (incr, bad, get) =
         (call_of(["INCR", "{t}a"]), call_of(["INCR", "{t}b"]), call_of(["GET", "{t}a"]));
     let words =
         |version: &'static str| ["EXEC", "2", "{t}a", version, "{t}none", "0"].map(str::as_bytes);
     let exec = |version: &'static str| [&words(version)[..], &[&incr[..], &bad, &get]].concat();
-    let told = "*3 :2 -ERR value is not an integer or out of range $1 2";
-    assert_eq!(host.call(&exec("2")), told);
+    let expected = "*3 :2 -ERR value is not an integer or out of range $1 2";
+    assert_eq!(host.call(&exec("2")), expected);
     assert_eq!(host.call(&exec("2")), "_");
     assert_eq!(host.send("GET {t}a"), "$1 2");
     let other = call_of(["GET", "elsewhere"]);
@@ -483,26 +483,26 @@ fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
     );
 }
 
-fn open_token(host: &mut Host) -> String {
+fn open_once_session(host: &mut TestHost) -> String {
     let opened = host.send("SESSION OPEN");
     opened.split(' ').nth(1).expect("a length and the token").to_owned()
 }
 
 #[test]
 fn once_deduplicates_after_a_slot_migration() {
-    let mut host = Host::new();
-    let token = open_token(&mut host);
+    let mut host = TestHost::new();
+    let token = open_once_session(&mut host);
     let once = |seq: u64| format!("ONCE {{t}}a {token} {seq} INCR {{t}}a");
     assert_eq!(host.send(&once(1)), ":1");
     assert_eq!(host.send(&once(2)), ":2");
     let now = WallTime(1_000_000);
     let (mut target, session) = Machine::new(GroupId(8), &SlotSet::new()).with_session(now);
-    let since = target.begin_next_entry(now).begin_import(slot()).expect("absent");
+    let import_id = target.begin_next_entry(now).begin_import(slot()).expect("absent");
     host.machine.freeze_slot(slot()).expect("served");
-    let mut pieces = host.machine.export(slot()).expect("frozen").all_chunks(since);
-    target.import_in_entries(&mut pieces, 50);
-    target.begin_next_entry(now).serve_slot(slot(), since).expect("it has arrived");
-    let mut moved = Host { machine: target, now_ms: 1_000, session, sequence: 0 };
+    let mut chunks = host.machine.export(slot()).expect("frozen").all_chunks(import_id);
+    target.import_in_entries(&mut chunks, 50);
+    target.begin_next_entry(now).serve_slot(slot(), import_id).expect("it has arrived");
+    let mut moved = TestHost { machine: target, now_ms: 1_000, session, sequence: 0 };
     assert_eq!(moved.send(&once(2)), ":2");
     assert_eq!(moved.send(&once(1)), ":1");
     assert_eq!(moved.send(&once(3)), ":3");
@@ -511,8 +511,8 @@ fn once_deduplicates_after_a_slot_migration() {
 
 #[test]
 fn once_executes_each_sequence_number_once() {
-    let mut host = Host::new();
-    let token = open_token(&mut host);
+    let mut host = TestHost::new();
+    let token = open_once_session(&mut host);
     assert_eq!(token, format!("1000-7-{}", 2_u64 << 24));
     let once = |seq: u64| format!("ONCE {{t}}a {token} {seq} INCR {{t}}a");
     assert_eq!(host.send(&once(1)), ":1");
@@ -545,13 +545,13 @@ fn once_executes_each_sequence_number_once() {
     assert_eq!(host.send(&once(199)), ":198");
     host.now_ms += 1;
     assert!(host.send(&once(199)).starts_with("-SESSION_EXPIRED"));
-    assert_eq!(host.machine.once_count(), 0);
+    assert_eq!(host.machine.once_record_count(), 0);
     host.check_invariants();
 }
 
 #[test]
 fn once_rejects_invalid_tokens() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for bad in ["x", "1-2", "1-2-3-4", "01-2-3", "1-2-", "-1-2-3"] {
         let reply = host.send(&format!("ONCE {{t}}a {bad} 1 INCR {{t}}a"));
         assert!(reply.starts_with("-ERR invalid session"), "{bad}: {reply}");
@@ -559,11 +559,11 @@ fn once_rejects_invalid_tokens() {
     let ahead = host.send("ONCE {t}a 86401001-1-1 1 INCR {t}a");
     assert!(ahead.starts_with("-ERR invalid session: it begins 86400001 ms"), "{ahead}");
     assert_eq!(host.send("ONCE {t}a 86401000-1-1 1 INCR {t}a"), ":1");
-    let token = open_token(&mut host);
+    let token = open_once_session(&mut host);
     assert_eq!(host.send(&format!("SESSION CLOSE {{t}}a {token}")), "+OK");
     let closed = host.send(&format!("ONCE {{t}}a {token} 1 INCR {{t}}a"));
     assert!(closed.starts_with("-SESSION_EXPIRED"), "{closed}");
-    let token = open_token(&mut Host::new());
+    let token = open_once_session(&mut TestHost::new());
     let nested = host.send(&format!("ONCE {{t}}a {token} 1 ONCE {{t}}a 1-1-1 1 INCR {{t}}a"));
     assert!(nested.starts_with("-ERR Command not allowed"), "{nested}");
     assert_eq!(host.send("GET {t}a"), "$1 1");
@@ -573,17 +573,17 @@ fn once_rejects_invalid_tokens() {
 fn scan_returns_every_key_present_throughout() {
     let mut rng = fastrand::Rng::with_seed(5);
     for keys in [0, 5, 40, 900] {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         let lasting: Vec<String> = (0..keys).map(|key| format!("{{t}}lasting{key}")).collect();
         for key in &lasting {
             host.send(&format!("SET {key} v"));
         }
-        let (mut cursor, mut met) = ("0".to_owned(), std::collections::BTreeSet::new());
+        let (mut cursor, mut seen) = ("0".to_owned(), std::collections::BTreeSet::new());
         loop {
             let reply = host.send(&format!("SCANSLOT {cursor} COUNT 7 MATCH {{t}}l*"));
             let mut words = reply.split(' ').skip(2).map(str::to_owned);
             cursor = words.next().expect("a cursor");
-            met.extend(words.filter(|word| word.starts_with('{')));
+            seen.extend(words.filter(|word| word.starts_with('{')));
             if cursor == "0" {
                 break;
             }
@@ -594,7 +594,10 @@ fn scan_returns_every_key_present_throughout() {
                 host.send(&word.replace("%d", &other.to_string()));
             }
         }
-        assert!(met.iter().eq(lasting.iter().collect::<std::collections::BTreeSet<_>>()), "{keys}");
+        assert!(
+            seen.iter().eq(lasting.iter().collect::<std::collections::BTreeSet<_>>()),
+            "{keys}"
+        );
         let [reply, again] = [(); 2].map(|()| host.send("SCANSLOT 0 TYPE list"));
         let encoded_cursor: Vec<_> = again.split(' ').skip(1).take(2).collect();
         assert_eq!(reply, format!("*2 {} *0", encoded_cursor.join(" ")));
@@ -603,7 +606,7 @@ fn scan_returns_every_key_present_throughout() {
 
 #[test]
 fn scan_across_slots_returns_each_key_once() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let keys: Vec<String> = (0..500).map(|number| format!("key{number}")).collect();
     for key in &keys {
         host.apply(Operation::Put { key: key.as_bytes(), value: b"v" });
@@ -613,7 +616,7 @@ fn scan_across_slots_returns_each_key_once() {
         let (_, reply) = host.machine.call(slot, &encode(words)).expect("served");
         reply_text(&reply)
     };
-    let (mut slot, mut cursor, mut met) = (0, 0, Vec::new());
+    let (mut slot, mut cursor, mut seen) = (0, 0, Vec::new());
     while slot < SLOT_COUNT {
         let reply = read(slot, &format!("SCANSLOTS {cursor} COUNT 7"));
         let mut numbers = reply.split(" :").skip(1);
@@ -623,12 +626,12 @@ fn scan_across_slots_returns_each_key_once() {
         };
         slot = u16::try_from(number()).expect("a slot, or the end");
         cursor = number();
-        met.extend(reply.split(' ').filter(|word| word.starts_with("key")).map(str::to_owned));
+        seen.extend(reply.split(' ').filter(|word| word.starts_with("key")).map(str::to_owned));
     }
-    met.sort();
+    seen.sort();
     let mut sorted = keys.clone();
     sorted.sort();
-    assert_eq!(met, sorted);
+    assert_eq!(seen, sorted);
     let mut slots: Vec<u16> =
         keys.iter().map(|key| Slot::of_key(key.as_bytes()).number()).collect();
     slots.sort_unstable();
@@ -643,15 +646,16 @@ fn random_commands_match_the_model_and_replicas_agree() {
     for seed in 0..12 {
         let mut rng = fastrand::Rng::with_seed(seed);
         // The model maps each key to its value and its expiry, 0 for none.
-        let (mut host, mut model) = (Host::new(), BTreeMap::<String, (String, u64)>::new());
+        let (mut host, mut model) = (TestHost::new(), BTreeMap::<String, (String, u64)>::new());
         let mut copy = host.clone_via_snapshot();
-        let token = open_token(&mut host);
-        assert_eq!(open_token(&mut copy), token);
+        let token = open_once_session(&mut host);
+        assert_eq!(open_once_session(&mut copy), token);
         for step in 0..1_500 {
             host.now_ms += rng.u64(..40);
             let now = host.now_ms;
             let key = format!("{{t}}{}", rng.u8(..25));
-            let held = model.get(&key).filter(|(_, expiry)| *expiry == 0 || *expiry > now).cloned();
+            let current =
+                model.get(&key).filter(|(_, expiry)| *expiry == 0 || *expiry > now).cloned();
             let (words, expected) = match rng.u8(..9) {
                 0 => {
                     let span = rng.u64(1..500);
@@ -663,7 +667,7 @@ fn random_commands_match_the_model_and_replicas_agree() {
                     (format!("SET {key} {step}"), "+OK".to_owned())
                 }
                 2 => {
-                    let (value, expiry) = held.unwrap_or_default();
+                    let (value, expiry) = current.unwrap_or_default();
                     let value = value + "7";
                     let length = value.len();
                     model.insert(key.clone(), (value, expiry));
@@ -671,17 +675,17 @@ fn random_commands_match_the_model_and_replicas_agree() {
                 }
                 3 => {
                     model.remove(&key);
-                    (format!("DEL {key}"), format!(":{}", u8::from(held.is_some())))
+                    (format!("DEL {key}"), format!(":{}", u8::from(current.is_some())))
                 }
                 4 => {
                     let span = rng.u64(1..500);
-                    if let Some((value, _)) = &held {
+                    if let Some((value, _)) = &current {
                         model.insert(key.clone(), (value.clone(), now + span));
                     }
-                    (format!("PEXPIRE {key} {span}"), format!(":{}", u8::from(held.is_some())))
+                    (format!("PEXPIRE {key} {span}"), format!(":{}", u8::from(current.is_some())))
                 }
                 5 => {
-                    let remaining = match held {
+                    let remaining = match current {
                         None => -2,
                         Some((_, 0)) => -1,
                         Some((_, expiry)) => i64::try_from(expiry - now).expect("small"),
@@ -697,15 +701,16 @@ fn random_commands_match_the_model_and_replicas_agree() {
                     String::new(),
                 ),
                 _ => {
-                    let told = held.map(|(value, _)| format!("${} {value}", value.len()));
-                    (format!("GET {key}"), told.unwrap_or_else(|| "_".to_owned()))
+                    let expected_reply =
+                        current.map(|(value, _)| format!("${} {value}", value.len()));
+                    (format!("GET {key}"), expected_reply.unwrap_or_else(|| "_".to_owned()))
                 }
             };
             copy.now_ms = host.now_ms;
-            let told = host.send(&words);
-            let is_expected = expected.is_empty() || told == expected;
-            assert!(is_expected, "seed {seed}: {words}: {told}, not {expected}");
-            assert_eq!(copy.send(&words), told, "seed {seed}: {words}");
+            let expected_reply = host.send(&words);
+            let is_expected = expected.is_empty() || expected_reply == expected;
+            assert!(is_expected, "seed {seed}: {words}: {expected_reply}, not {expected}");
+            assert_eq!(copy.send(&words), expected_reply, "seed {seed}: {words}");
             let hash = copy.machine.state_hash();
             assert_eq!(hash, host.machine.state_hash(), "seed {seed}: {words}");
             if step % 50 == 0 {
@@ -720,10 +725,10 @@ fn random_commands_match_the_model_and_replicas_agree() {
 fn dump_and_restore_exist_from_the_third_version_on() {
     let payload = sunstar_rdb::payload::dump_string(b"value");
     let restore = [&b"RESTORE"[..], b"{t}a", b"500", &payload];
-    let mut old = Host::at_version(ClusterVersion::SECOND);
+    let mut old = TestHost::at_version(ClusterVersion::SECOND);
     assert!(old.call(&restore).starts_with("-ERR unknown command 'RESTORE'"));
     assert!(old.send("DUMP {t}a").starts_with("-ERR unknown command 'DUMP'"));
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert_eq!(host.call(&restore), "+OK");
     assert_eq!(host.read("DUMP {t}a").1, format!("$17 {}", reply_text(&payload)));
     host.assert_replies(
@@ -743,9 +748,9 @@ fn restore_takes_a_stream_of_redis_8_8_from_the_fourth_version_on() {
         \x01\x02\x01\0\x01\0\x01\x81\x76\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01\0\x40\x64\
         \x40\x64\0\0\0\x0e\0\x57\x73\x06\xf1\x2d\x03\x6a\xd7";
     let restore = [&b"RESTORE"[..], b"{t}a", b"0", payload];
-    let mut old = Host::at_version(ClusterVersion::THIRD);
+    let mut old = TestHost::at_version(ClusterVersion::THIRD);
     assert_eq!(old.call(&restore), "-ERR DUMP payload version or checksum are wrong");
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert_eq!(host.call(&restore), "+OK");
     assert_eq!(host.send("XRANGE {t}a - +"), "*1 *2 $3 1-1 *2 $1 f $1 v");
 }

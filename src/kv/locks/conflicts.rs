@@ -32,7 +32,7 @@ impl LockRequester {
     #[inline]
     pub(crate) fn blocking_lock(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         let found = find_conflicting_lock(tables, key, |lock| match lock.kind {
-            LockKind::Reserved => self.priority.is_none_or(|own| lock.age_order < own),
+            LockKind::Reserved => self.priority.is_none_or(|priority| lock.age_order < priority),
             kind => kind.is_granted() && Some(lock.owner) != self.owner,
         });
         found.map(|(lock, key)| Conflict::from_lock(lock, key))

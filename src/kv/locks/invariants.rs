@@ -36,11 +36,11 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
 fn check_exclusion(tables: &SlotTables, lock: &Lock) {
     let placeholder = dummy_key_lock(lock.home_slot);
     for &key in lock.keys.iter().filter(|&&key| key != placeholder) {
-        let rival =
+        let conflict =
             find_conflicting_lock(tables, key, |it| it.kind == lock.kind && it.owner != lock.owner);
         // Ignore the dummy key that keyless transactions lock: a whole-slot lock may overlap it without a real conflict.
-        let rival = rival.filter(|(it, _)| !it.keys.contains(&placeholder));
-        assert!(rival.is_none(), "{lock:?} shares a key with {rival:?}");
+        let conflict = conflict.filter(|(it, _)| !it.keys.contains(&placeholder));
+        assert!(conflict.is_none(), "{lock:?} shares a key with {conflict:?}");
     }
 }
 

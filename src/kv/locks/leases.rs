@@ -27,13 +27,13 @@ pub(crate) fn renew_pipelines(tables: &mut SlotTables) {
     let due =
         tables.locks().filter(|it| it.kind == LockKind::Pipeline && needs_renewal(tables, it));
     let due: Vec<_> = due.map(|it| (it.home_slot, it.name.clone())).collect();
-    for (keeper, name) in due {
-        put(tables, keeper, &name, &[], LEASE_MS);
+    for (record_slot, name) in due {
+        put(tables, record_slot, &name, &[], LEASE_MS);
     }
 }
 
-pub(crate) fn remove_lock(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
-    tables.live_cursor(keeper, Name::of_record(name)).remove();
+pub(crate) fn remove_lock(tables: &mut SlotTables, record_slot: Slot, name: &[u8]) {
+    tables.live_cursor(record_slot, Name::of_record(name)).remove();
 }
 
 /// Returns a lock of the given kind and owner that covers keys of `slot` or is stored in `slot`.

@@ -27,7 +27,7 @@ const MIGRATION_TICKET: u64 = u64::MAX;
 
 /// The keys whose locks a client waits for. A conflict reply lists them, and the client resends the list to queue.
 #[derive(Debug, Default)]
-pub(crate) struct WantedKeys {
+pub(crate) struct WantedLocks {
     /// The owner of the one lock that the client waits for, or 0 for all locks on the keys.
     pub(crate) awaited_owner: u64,
     pub(crate) keys: Vec<KeyLock>,
@@ -41,7 +41,7 @@ pub(crate) struct QueuePosition {
     pub(crate) rank: Option<u64>,
 }
 
-impl WantedKeys {
+impl WantedLocks {
     /// Returns the locks that native operations on `keys` must wait for.
     pub(crate) fn for_keys<'k>(
         tables: &SlotTables,
@@ -69,17 +69,20 @@ impl WantedKeys {
 }
 
 impl QueuePosition {
-    /// Returns the queue position of `ticket`, whose entry is stored in the slot `keeper`.
-    pub(crate) fn for_ticket(tables: &SlotTables, keeper: Slot, ticket: u64) -> Self {
-        Self { ticket, rank: find_entry(tables, keeper, ticket).map(|place| place.age_order) }
+    /// Returns the queue position of `ticket`, whose entry is stored in the slot `record_slot`.
+    pub(crate) fn for_ticket(tables: &SlotTables, record_slot: Slot, ticket: u64) -> Self {
+        Self {
+            ticket,
+            rank: find_entry(tables, record_slot, ticket).map(|queued| queued.age_order),
+        }
     }
 
-    /// Returns whether `place` is a queue entry ahead of this position.
-    pub(crate) fn is_behind(self, place: &Lock) -> bool {
-        match place.kind {
+    /// Returns whether `queued` is a queue entry ahead of this position.
+    pub(crate) fn is_behind(self, queued: &Lock) -> bool {
+        match queued.kind {
             _ if is_planted(PlantedBug::LockPassesQueue) => false,
-            LockKind::QueuedCommand => self.rank.is_none_or(|own| place.age_order <= own),
-            LockKind::QueuedLock => place.owner < self.ticket,
+            LockKind::QueuedCommand => self.rank.is_none_or(|rank| queued.age_order <= rank),
+            LockKind::QueuedLock => queued.owner < self.ticket,
             _ => false,
         }
     }
@@ -88,7 +91,7 @@ impl QueuePosition {
     pub(crate) fn blocker(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         tables
             .has_waiters()
-            .then(|| find_conflicting_lock(tables, key, |place| self.is_behind(place)))?
+            .then(|| find_conflicting_lock(tables, key, |queued| self.is_behind(queued)))?
             .map(|(lock, key)| Conflict::from_lock(lock, key))
     }
 }
@@ -99,36 +102,36 @@ impl QueuePosition {
 /// block transactions on all the command's other keys.
 pub(crate) fn enqueue(
     tables: &mut SlotTables,
-    keeper: Slot,
+    record_slot: Slot,
     kind: LockKind,
     ticket: u64,
-    arrival: u64,
-    mut wanted: WantedKeys,
+    arrival_index: u64,
+    mut wanted: WantedLocks,
 ) -> Vec<u8> {
-    let earlier = find_entry(tables, keeper, ticket).filter(|place| place.kind == kind);
-    let arrival = earlier.map_or(arrival, |place| place.age_order);
+    let earlier = find_entry(tables, record_slot, ticket).filter(|queued| queued.kind == kind);
+    let arrival_index = earlier.map_or(arrival_index, |queued| queued.age_order);
     match earlier {
-        Some(place) if kind == LockKind::QueuedCommand => {
-            wanted.keys = blocked_keys(tables, place).map(|it| it.0).collect();
+        Some(queued) if kind == LockKind::QueuedCommand => {
+            wanted.keys = blocked_keys(tables, queued).map(|it| it.0).collect();
         }
-        Some(place) => wanted.keys.extend(&place.keys),
+        Some(queued) => wanted.keys.extend(&queued.keys),
         None => {}
     }
     KeyLock::normalize(&mut wanted.keys);
-    dequeue(tables, keeper, ticket);
-    let name = kind.name(ticket, arrival, &wanted.keys);
-    leases::put(tables, keeper, &name, &wanted.awaited_owner.to_le_bytes(), LEASE_MS);
-    let place = find_entry(tables, keeper, ticket).expect("it was just stored");
-    let Some(is_overdue) = blocked_keys(tables, place).map(|it| it.1).max() else {
+    dequeue(tables, record_slot, ticket);
+    let name = kind.name(ticket, arrival_index, &wanted.keys);
+    leases::put(tables, record_slot, &name, &wanted.awaited_owner.to_le_bytes(), LEASE_MS);
+    let queued = find_entry(tables, record_slot, ticket).expect("it was just stored");
+    let Some(is_overdue) = blocked_keys(tables, queued).map(|it| it.1).max() else {
         return FREE.to_vec();
     };
-    let notice = WaitNotice { token: wakeup_token(tables, place), pause_ms: RENEWAL_INTERVAL_MS };
+    let notice = WaitNotice { token: wakeup_token(tables, queued), pause_ms: RENEWAL_INTERVAL_MS };
     notice.encode_with_prefix(if is_overdue { OVERDUE_PREFIX } else { WAITING_PREFIX })
 }
 
-pub(crate) fn dequeue(tables: &mut SlotTables, keeper: Slot, ticket: u64) {
-    if let Some(name) = find_entry(tables, keeper, ticket).map(|place| place.name.clone()) {
-        leases::remove_lock(tables, keeper, &name);
+pub(crate) fn dequeue(tables: &mut SlotTables, record_slot: Slot, ticket: u64) {
+    if let Some(name) = find_entry(tables, record_slot, ticket).map(|queued| queued.name.clone()) {
+        leases::remove_lock(tables, record_slot, &name);
     }
 }
 
@@ -137,10 +140,10 @@ pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
     if !(tables.has_waiters() && tables.take_lock_changes()) {
         return Vec::new();
     }
-    let is_due = |place: &&Lock| {
-        !tables.owns(place.home_slot) || blocked_keys(tables, place).next().is_none()
+    let is_due = |queued: &&Lock| {
+        !tables.owns(queued.home_slot) || blocked_keys(tables, queued).next().is_none()
     };
-    tables.lock_waiters().filter(is_due).map(|place| wakeup_token(tables, place)).collect()
+    tables.lock_waiters().filter(is_due).map(|queued| wakeup_token(tables, queued)).collect()
 }
 
 /// Blocks new locks on a slot that is waiting to migrate. Otherwise overlapping locks could starve the migration.
@@ -160,41 +163,43 @@ pub(crate) fn dequeue_migration(tables: &mut SlotTables, slot: Slot) {
     dequeue(tables, slot, MIGRATION_TICKET);
 }
 
-fn find_entry(tables: &SlotTables, keeper: Slot, ticket: u64) -> Option<&Lock> {
-    let of_kind = |kind| tables.locks_of(keeper, kind, ticket).find(|it| it.home_slot == keeper);
+fn find_entry(tables: &SlotTables, record_slot: Slot, ticket: u64) -> Option<&Lock> {
+    let find_kind =
+        |kind| tables.locks_of(record_slot, kind, ticket).find(|it| it.home_slot == record_slot);
     let kinds = [LockKind::QueuedCommand, LockKind::QueuedLock];
-    tables.has_waiters().then(|| kinds.into_iter().find_map(of_kind))?
+    tables.has_waiters().then(|| kinds.into_iter().find_map(find_kind))?
 }
 
-fn wakeup_token(tables: &SlotTables, place: &Lock) -> u64 {
-    let counters = [place.owner, place.home_slot.number().into()];
+fn wakeup_token(tables: &SlotTables, queued: &Lock) -> u64 {
+    let counters = [queued.owner, queued.home_slot.number().into()];
     content_hash::of_counters(tables.context().rules, counters)
 }
 
 /// Returns the keys that a queue entry still waits for, each with whether the blocking lock's lease has expired.
 fn blocked_keys<'a>(
     tables: &'a SlotTables,
-    place: &'a Lock,
+    queued: &'a Lock,
 ) -> impl Iterator<Item = (KeyLock, bool)> {
-    let behind = tables.lock_record(place).and_then(|it| take_word(&mut it.value())).unwrap_or(0);
-    let turn = QueuePosition { ticket: place.owner, rank: Some(place.age_order) };
-    place.keys.iter().filter_map(move |&key| {
+    let awaited_owner =
+        tables.lock_record(queued).and_then(|it| take_word(&mut it.value())).unwrap_or(0);
+    let position = QueuePosition { ticket: queued.owner, rank: Some(queued.age_order) };
+    queued.keys.iter().filter_map(move |&key| {
         if let Some((lock, part)) = find_conflicting_lock(tables, key, |it| {
-            it.kind.is_granted() && [0, it.owner].contains(&behind)
+            it.kind.is_granted() && [0, it.owner].contains(&awaited_owner)
         }) {
             return Some((part, is_abandoned(tables, lock)));
         }
-        if behind != 0 {
+        if awaited_owner != 0 {
             return None;
         }
         if key.slot().map_or(tables.has_locked_slots(), |slot| tables.is_slot_locked(slot)) {
             return Some((
                 key,
-                !has_live_range_lock(tables, key.slot().unwrap_or(place.home_slot)),
+                !has_live_range_lock(tables, key.slot().unwrap_or(queued.home_slot)),
             ));
         }
-        (place.kind == LockKind::QueuedLock)
-            .then(|| turn.blocker(tables, key))?
+        (queued.kind == LockKind::QueuedLock)
+            .then(|| position.blocker(tables, key))?
             .map(|it| (it.key, false))
     })
 }

@@ -23,7 +23,7 @@ use crate::api::command::{Answer, Command, Operation, Position, Status};
 use crate::commands::native::execute::{Outcome, execute};
 use crate::locks::conflicts::is_unlocked;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::session::{Lookup, SavedResult};
+use crate::state::session::{CachedResult, SequenceState};
 
 impl Batch<'_> {
     /// Executes `commands` atomically, at consecutive log positions from `first`. Duplicates get the session's cached
@@ -49,15 +49,16 @@ impl Batch<'_> {
             let rows = places.zip(commands);
             return rows.map(|(place, command)| reject_unknown(place, known(command))).collect();
         };
-        let mut recalls = known.iter().map(|command| self.session.look_up(command.sequence));
-        let outcomes = if recalls.all(|recall| matches!(recall, Lookup::New)) {
+        let mut lookups = known.iter().map(|command| self.session.look_up(command.sequence));
+        let outcomes = if lookups.all(|lookup| matches!(lookup, SequenceState::New)) {
             self.execute_all(&known)
         } else {
             vec![(Status::Aborted, 0); known.len()]
         };
         let rows = places.zip(&known).zip(outcomes);
-        let mut answers: Vec<_> =
-            rows.map(|((place, command), outcome)| self.answer(place, command, outcome)).collect();
+        let mut answers: Vec<_> = rows
+            .map(|((place, command), outcome)| self.answer_once(place, command, outcome))
+            .collect();
         if let Some(last) = answers.last_mut().filter(|it| (it.status, it.number) == LOCKED_OUTCOME)
         {
             last.reply = self.locks_to_await(&known);
@@ -75,7 +76,7 @@ impl Batch<'_> {
         if !tables.serves(slot) || tables.has_locks() && !commands.iter().all(is_free) {
             return vec![(Status::WrongSlot, self.state.tables.owns(slot).into()); commands.len()];
         }
-        let (room, mut outcomes) = (self.memory_budget(), Vec::with_capacity(commands.len()));
+        let (budget, mut outcomes) = (self.memory_budget(), Vec::with_capacity(commands.len()));
         self.state.tables.begin_journal();
         for command in commands {
             let (status, number) = execute(&mut self.state.tables, &command.operation);
@@ -90,20 +91,20 @@ impl Batch<'_> {
             }
             outcomes.push((status, number));
         }
-        self.commit_if_within_budget(room)
+        self.commit_if_within_budget(budget)
             .map_or_else(|refusal| vec![refusal; commands.len()], |()| outcomes)
     }
 
     /// Returns the session's cached answer for a duplicate command. For a new command, caches and returns `outcome`.
-    fn answer(&mut self, place: Position, command: &Command<'_>, outcome: Outcome) -> Answer {
+    fn answer_once(&mut self, place: Position, command: &Command<'_>, outcome: Outcome) -> Answer {
         let refused = |status| Answer::refused(status, place);
         match self.session.look_up(command.sequence) {
-            Lookup::Executed(result) => result.answer(true),
-            Lookup::Forgotten => refused(Status::Forgotten),
-            Lookup::WindowExceeded => refused(Status::WindowExceeded),
-            Lookup::New => {
+            SequenceState::Executed(result) => result.answer(true),
+            SequenceState::Forgotten => refused(Status::Forgotten),
+            SequenceState::WindowExceeded => refused(Status::WindowExceeded),
+            SequenceState::New => {
                 let (Position { index, position }, (status, number)) = (place, outcome);
-                let result = SavedResult { number, index, position, status };
+                let result = CachedResult { number, index, position, status };
                 self.session_totals.cache_result(self.session, command.sequence, result);
                 result.answer(false)
             }
@@ -112,8 +113,8 @@ impl Batch<'_> {
 }
 
 /// Rejects one command of an atomic batch that contains an unsupported command. `known`: this command is supported.
-const fn reject_unknown(place: Position, known: bool) -> Answer {
-    Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, place)
+const fn reject_unknown(position: Position, known: bool) -> Answer {
+    Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, position)
 }
 
 /// Returns the common slot of `slots`, or `None` if there are none. Panics if they differ.

@@ -7,24 +7,26 @@ use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
 use sunstar_store::allocation::ESTIMATE_STEP_MAX;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{Access, BATCH, prefetch_calls};
+use sunstar_store::slots::{AccessKind, PREFETCH_BATCH, prefetch_calls};
 use sunstar_store::table::Location;
 use sunstar_txn::{FOREIGN_KEY_ANSWER, Step};
 
-use super::{Dataset, Machine, SUSPENDED};
-use crate::api::allowance::{Budget, DataLimit, EntryMemoryLimits, NoMemory, SizeLimit};
+use super::{Dataset, Machine, SUSPENDED_PANIC};
 use crate::api::command::{Answer, Command, Operation, Position, SessionError, Status};
 use crate::api::limits::Limits;
+use crate::api::memory_budget::{
+    DataLimit, EntryMemoryLimits, MemoryBudget, OutOfMemory, SizeLimit,
+};
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::{CallContext, LogOrigin};
 use crate::commands::entry;
-use crate::commands::native::direct;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
-use crate::locks::queue::WantedKeys;
+use crate::commands::native::fast_path;
+use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::applied::AppliedEntry;
-use crate::state::session::{Lookup, SavedResult, Session, SessionTotals};
+use crate::state::session::{CachedResult, SequenceState, Session, SessionTotals};
 
 /// The number of expired keys removed per command, in addition to those removed per log entry. A command usually sets
 /// one key, so expired keys cannot pile up.
@@ -61,10 +63,10 @@ pub struct Batch<'a> {
     is_blocked: bool,
     /// Returns whether the command at a log position may run only if the previous command did.
     depends_on_previous: &'a dyn Fn(Position) -> bool,
-    /// The slots where a command of the current ordered sequence hit a lock. Its later commands must not overtake that one.
+    /// The slots where a command of the current ordered run hit a lock. The run's later commands must not overtake it.
     locked_slots: BTreeSet<Slot>,
-    /// Returns whether the command at a log position starts a new sequence, unordered relative to earlier commands.
-    starts_sequence: &'a dyn Fn(Position) -> bool,
+    /// Returns whether the command at a log position starts a new ordered run, and so may overtake earlier commands.
+    starts_ordered_run: &'a dyn Fn(Position) -> bool,
     /// The owner of the batch's staged chunks, if its client supports chunked replies.
     staging_owner: Option<Owner>,
     /// The length beyond which the batch's calls may not extend a string.
@@ -83,18 +85,18 @@ impl Machine {
         lowest_awaited: Sequence,
     ) -> Result<Batch<'_>, SessionError> {
         let (AppliedEntry { index, timestamp, version, .. }, group) = (self.applied, self.group);
-        let Dataset { sessions, state } = self.content.as_deref_mut().expect(SUSPENDED);
-        let (held, metadata) =
+        let Dataset { sessions, state } = self.dataset.as_deref_mut().expect(SUSPENDED_PANIC);
+        let (session_bytes, metadata) =
             (sessions.bytes_excluding(session), self.metadata.bytes().len() as u64);
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
-        let overhead_bytes = held + session.bytes() + metadata;
+        let overhead_bytes = session_bytes + session.bytes() + metadata;
         let mut unchecked_bytes_max =
-            Budget::unchecked_bytes_max(self.memory_limits.size_limit, overhead_bytes);
+            MemoryBudget::unchecked_bytes_max(self.memory_limits.size_limit, overhead_bytes);
         if let Some(limit) = self.memory_limits.data_limit {
             let bytes_max =
                 state.tables.memory().saturating_add(limit.growth_bytes_max(&state.tables));
             unchecked_bytes_max = unchecked_bytes_max
-                .min(Budget::unchecked_bytes_max(SizeLimit { bytes_max, is_hard: true }, 0));
+                .min(MemoryBudget::unchecked_bytes_max(SizeLimit { bytes_max, is_hard: true }, 0));
         }
         Ok(Batch {
             state,
@@ -112,7 +114,7 @@ impl Machine {
             is_blocked: false,
             depends_on_previous: &|_| false,
             locked_slots: BTreeSet::new(),
-            starts_sequence: &|_| false,
+            starts_ordered_run: &|_| false,
             staging_owner: None,
             string_bytes_max: usize::MAX,
             reply_buffer: Vec::new(),
@@ -128,9 +130,9 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Sets which commands start a new sequence. Commands on one slot are kept in order only within a sequence.
-    pub fn set_sequence_starts(&mut self, is_apart: &'a dyn Fn(Position) -> bool) {
-        self.starts_sequence = is_apart;
+    /// Sets which commands start a new ordered run. Commands on one slot keep their order only within such a run.
+    pub fn set_ordered_run_starts(&mut self, starts_sequence: &'a dyn Fn(Position) -> bool) {
+        self.starts_ordered_run = starts_sequence;
     }
 
     /// Enables chunked replies for the batch if `owner` is given.
@@ -145,7 +147,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Calls [`apply`](Self::apply) for each command from log position `first` on, and passes each answer to `tell`.
+    /// Calls [`apply`](Self::apply) for each command from log position `first` on, and passes each answer to `on_answer`.
     ///
     /// # Panics
     /// If `first` is not in the current log entry.
@@ -153,10 +155,11 @@ impl<'a> Batch<'a> {
         &mut self,
         first: Position,
         commands: impl Iterator<Item = Option<Command<'c>>>,
-        mut tell: impl FnMut(Option<Command<'c>>, Answer),
+        mut on_answer: impl FnMut(Option<Command<'c>>, Answer),
     ) {
-        let (mut commands, mut place) = (commands.fuse(), first);
-        let (mut next, mut located) = ([None; BATCH], [Location::default(); BATCH]);
+        let (mut commands, mut position) = (commands.fuse(), first);
+        let (mut next, mut located) =
+            ([None; PREFETCH_BATCH], [Location::default(); PREFETCH_BATCH]);
         loop {
             // With many groups, most frames have only one or two commands, so the loop skips the unused array elements.
             let mut count = 0;
@@ -170,13 +173,13 @@ impl<'a> Batch<'a> {
                     Some(Command { operation: Operation::Call { call, .. }, .. }) => call,
                     _ => &[],
                 };
-                prefetch_calls(&self.state.tables, &located[..count], Access::Write, &call_at);
+                prefetch_calls(&self.state.tables, &located[..count], AccessKind::Write, &call_at);
             }
             for (command, at) in next[..count].iter().zip(&located) {
-                tell(*command, self.apply_at(place, *command, *at));
-                place.position += 1;
+                on_answer(*command, self.apply_at(position, *command, *at));
+                position.position += 1;
             }
-            if count < BATCH {
+            if count < PREFETCH_BATCH {
                 return;
             }
         }
@@ -185,10 +188,10 @@ impl<'a> Batch<'a> {
     /// Executes a command, or returns the session's cached answer for a duplicate. `None` is a command of unknown kind.
     ///
     /// # Panics
-    /// If `place` is not in the current log entry.
-    pub fn apply(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
+    /// If `position` is not in the current log entry.
+    pub fn apply(&mut self, position: Position, command: Option<Command<'_>>) -> Answer {
         let at = command.map_or_else(Location::default, |it| it.operation.locate_key());
-        self.apply_at(place, command, at)
+        self.apply_at(position, command, at)
     }
 
     /// Rejects a command that [`apply`](Self::apply) would execute: a Redis call with an error reply, any other with
@@ -199,7 +202,8 @@ impl<'a> Batch<'a> {
     #[cold]
     pub fn skip(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
         assert!(place.index == self.log_index, "{place:?} skipped in entry {}", self.log_index);
-        let is_new = |it: &Command<'_>| matches!(self.session.look_up(it.sequence), Lookup::New);
+        let is_new =
+            |it: &Command<'_>| matches!(self.session.look_up(it.sequence), SequenceState::New);
         let Some(Command { sequence, operation }) = command.filter(is_new) else {
             return self.apply(place, command);
         };
@@ -207,7 +211,7 @@ impl<'a> Batch<'a> {
             matches!(operation, Operation::Call { .. }).then(|| ReplyBytes::from(SKIPPED_REPLY));
         let status = if reply.is_some() { Status::Ok } else { Status::Aborted };
         let result =
-            SavedResult { number: 0, index: place.index, position: place.position, status };
+            CachedResult { number: 0, index: place.index, position: place.position, status };
         self.cache_result(sequence, result, reply.as_ref());
         Answer { reply, ..result.answer(false) }
     }
@@ -222,26 +226,29 @@ impl<'a> Batch<'a> {
             Answer { number, ..Answer::refused(status, place) }
         };
         match self.session.look_up(command.sequence) {
-            Lookup::New => self.execute(place, &command, at),
-            Lookup::Executed(_) if is_planted(PlantedBug::RetryExecuted) => execute_again(),
-            Lookup::Executed(result) if is_planted(PlantedBug::RepeatedElsewhere) => {
+            SequenceState::New => self.execute(place, &command, at),
+            SequenceState::Executed(_) if is_planted(PlantedBug::RetryExecuted) => execute_again(),
+            SequenceState::Executed(result) if is_planted(PlantedBug::RepeatedElsewhere) => {
                 Answer { logged_at: place, ..result.answer(true) }
             }
-            Lookup::Executed(result) => {
+            SequenceState::Executed(result) => {
                 let reply = self.session.reply(command.sequence).cloned();
                 self.reply_bytes += reply.as_ref().map_or(0, |reply| reply.len());
                 Answer { reply, ..result.answer(true) }
             }
-            Lookup::Forgotten if is_planted(PlantedBug::ForgottenExecuted) => execute_again(),
-            Lookup::Forgotten => refused(Status::Forgotten),
-            Lookup::WindowExceeded => refused(Status::WindowExceeded),
+            SequenceState::Forgotten if is_planted(PlantedBug::ForgottenExecuted) => {
+                execute_again()
+            }
+            SequenceState::Forgotten => refused(Status::Forgotten),
+            SequenceState::WindowExceeded => refused(Status::WindowExceeded),
         }
     }
 
     fn execute(&mut self, log_position: Position, command: &Command<'_>, at: Location) -> Answer {
         let is_call = matches!(command.operation, Operation::Call { .. });
         self.defers_later_commands |= is_call && !self.has_reply_capacity();
-        let noted = self.state.tables.key_changes_mut().map_or(0, |changes| changes.position());
+        let change_mark =
+            self.state.tables.key_changes_mut().map_or(0, |changes| changes.position());
         self.is_blocked = self.is_blocked && (self.depends_on_previous)(log_position)
             || !self.locked_slots.is_empty() && self.would_overtake_blocked(log_position, command);
         let (outcome, reply) = match command.operation {
@@ -252,7 +259,7 @@ impl<'a> Batch<'a> {
             Operation::Call { slot, call }
                 if self.fits_limits(call)
                     && let Some(reply) =
-                        direct::maybe_execute(&mut self.state.tables, slot, call) =>
+                        fast_path::maybe_execute(&mut self.state.tables, slot, call) =>
             {
                 ((Status::Ok, 0), Some(reply))
             }
@@ -281,7 +288,7 @@ impl<'a> Batch<'a> {
                         ((Status::WrongSlot, self.state.tables.owns(slot).into()), None)
                     }
                     Ok(status) => ((status, 0), None),
-                    Err(shortage) => (self.reject_for_memory(shortage), None),
+                    Err(oom) => (self.reject_for_memory(oom), None),
                 }
             }
             ref operation
@@ -290,19 +297,19 @@ impl<'a> Batch<'a> {
             {
                 (execute_at(&mut self.state.tables, operation, at), None)
             }
-            ref operation => (self.execute_near_limit(operation), None),
+            ref operation => (self.execute_within_budget(operation), None),
         };
         self.is_blocked |=
             outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN_KEY_ANSWER);
         let looked_up = if is_call { self.state.lookups.take().to_packed_i64() } else { 0 };
         let (Position { index, position }, (status, number)) = (log_position, outcome);
         if let Some(changes) = self.state.tables.key_changes_mut() {
-            changes.attribute_to_command((self.group, index, position), noted);
+            changes.attribute_to_command((self.group, index, position), change_mark);
         }
         if self.rules.removes_due_keys_per_command() && !is_planted(PlantedBug::DueKeysPileUp) {
             self.state.tables.remove_expired(EXPIRED_KEYS_PER_COMMAND);
         }
-        let result = SavedResult { number, index, position, status };
+        let result = CachedResult { number, index, position, status };
         self.cache_result(command.sequence, result, reply.as_ref());
         // The lookup counts and the locks to wait for are reported once, and not cached in the session.
         let reply =
@@ -314,7 +321,7 @@ impl<'a> Batch<'a> {
     fn cache_result(
         &mut self,
         sequence: Sequence,
-        result: SavedResult,
+        result: CachedResult,
         reply: Option<&ReplyBytes>,
     ) {
         self.session_totals.cache_result(self.session, sequence, result);
@@ -331,14 +338,14 @@ impl<'a> Batch<'a> {
         let fits_data =
             |limit: DataLimit| growth + 2 * ESTIMATE_STEP_MAX <= limit.growth_bytes_max(tables);
         self.rules.undoes_calls()
-            && self.limits.work_max >= direct::FAST_PATH_WORK_MAX
+            && self.limits.work_max >= fast_path::FAST_PATH_WORK_MAX
             && tables.memory() + self.reply_bytes as u64 + growth <= self.unchecked_bytes_max
             && self.memory_limits.data_limit.is_none_or(fits_data)
     }
 
     #[cold]
-    fn would_overtake_blocked(&mut self, place: Position, command: &Command<'_>) -> bool {
-        if (self.starts_sequence)(place) {
+    fn would_overtake_blocked(&mut self, position: Position, command: &Command<'_>) -> bool {
+        if (self.starts_ordered_run)(position) {
             self.locked_slots.clear();
         }
         self.locked_slots.contains(&command.operation.slot())
@@ -354,7 +361,7 @@ impl<'a> Batch<'a> {
         let wanted = match first.operation {
             _ if !self.has_reply_capacity() => return None,
             Operation::Call { .. } => std::mem::take(&mut self.reply_buffer),
-            _ => WantedKeys::for_keys(
+            _ => WantedLocks::for_keys(
                 tables,
                 commands.iter().map(|it| it.operation.key()),
                 LockMode::Exclusive,
@@ -366,39 +373,40 @@ impl<'a> Batch<'a> {
     }
 
     #[cold]
-    fn execute_near_limit(&mut self, operation: &Operation<'_>) -> Outcome {
-        let room = self.memory_budget();
+    fn execute_within_budget(&mut self, operation: &Operation<'_>) -> Outcome {
+        let budget = self.memory_budget();
         self.state.tables.begin_journal();
         let outcome = execute(&mut self.state.tables, operation);
-        self.commit_if_within_budget(room).map_or_else(|refusal| refusal, |()| outcome)
+        self.commit_if_within_budget(budget).map_or_else(|refusal| refusal, |()| outcome)
     }
 
-    /// Commits the journal of native commands if they fit `room`. Otherwise rolls back and returns their failure.
-    pub(super) fn commit_if_within_budget(&mut self, room: Budget) -> Result<(), Outcome> {
+    /// Commits the journal of native commands if they fit `budget`. Otherwise rolls back and returns their failure.
+    pub(super) fn commit_if_within_budget(&mut self, budget: MemoryBudget) -> Result<(), Outcome> {
         let tables = &mut self.state.tables;
-        if let Err(shortage) = room.check_data(tables).and(room.check(tables.memory(), true)) {
+        if let Err(oom) = budget.check_data(tables).and(budget.check(tables.memory(), true)) {
             tables.undo();
-            return Err(self.reject_for_memory(shortage));
+            return Err(self.reject_for_memory(oom));
         }
         tables.commit();
         Ok(())
     }
 
-    pub(super) fn memory_budget(&self) -> Budget {
+    pub(super) fn memory_budget(&self) -> MemoryBudget {
         let (before, others) =
             (self.state.tables.memory(), self.overhead_bytes + self.reply_bytes as u64);
-        let mut room = Budget::new(self.memory_limits.size_limit, self.limits, before, others);
-        room.is_final_attempt =
+        let mut budget =
+            MemoryBudget::new(self.memory_limits.size_limit, self.limits, before, others);
+        budget.is_final_attempt =
             self.memory_limits.size_limit.is_hard && self.rules.drains_when_full();
         if let Some(limit) = self.memory_limits.data_limit {
-            room.set_data_limit(limit, &self.state.tables);
+            budget.set_data_limit(limit, &self.state.tables);
         }
-        room
+        budget
     }
 
     /// Records that a command was rolled back for lack of memory, and returns its outcome.
-    fn reject_for_memory(&mut self, shortage: NoMemory) -> Outcome {
-        self.defers_later_commands = !self.memory_limits.record_shortage(shortage);
+    fn reject_for_memory(&mut self, oom: OutOfMemory) -> Outcome {
+        self.defers_later_commands = !self.memory_limits.record_shortage(oom);
         if self.defers_later_commands {
             self.state.tables.protect_call_keys();
         }

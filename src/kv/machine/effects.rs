@@ -6,9 +6,9 @@ use sunstar_txn::locks::FREE;
 
 use super::Machine;
 use crate::api::lookups::LookupCounts;
-use crate::commands::blocking::{invitations, lost};
+use crate::commands::blocking::{deleted_streams, invitations};
 use crate::locks::queue;
-use crate::state::script_notes::ScriptStopTime;
+use crate::state::script_activity::ScriptStopTime;
 
 impl Machine {
     /// Chooses what is recorded from now on: nothing, or messages and these classes of keyspace events. Each class is the
@@ -30,8 +30,8 @@ impl Machine {
 
     /// Takes the token and reply of each client that the current log entry has unblocked, or whose awaited lock is free.
     pub fn take_wakeups(&mut self) -> Vec<(u64, Vec<u8>)> {
-        lost::wake_stream_readers(self.state_mut());
-        invitations::send_invitations(self.state_mut());
+        deleted_streams::wake_stream_readers(self.state_mut());
+        invitations::invite_paused_queues(self.state_mut());
         let mut served = std::mem::take(&mut self.state_mut().wakeups);
         let woken = queue::take_woken(self.tables_mut());
         served.extend(woken.into_iter().map(|token| (token, FREE.to_vec())));
@@ -43,15 +43,15 @@ impl Machine {
         self.state().lookups.take()
     }
 
-    /// Moves the records of recent script activity to `notes`, or discards them if it is `None` (`schema/scripts.md`).
+    /// Moves the records of recent script activity to `activity`, or discards them if it is `None` (`schema/scripts.md`).
     #[inline]
-    pub fn drain_script_notes(&mut self, notes: Option<&mut Vec<u8>>) {
-        self.state_mut().script_notes.get_mut().drain(notes);
+    pub fn drain_script_activity(&mut self, activity: Option<&mut Vec<u8>>) {
+        self.state_mut().script_activity.get_mut().drain(activity);
     }
 
     /// Records that suspended work ended at log time `now`, which `SCRIPT KILL` reports if a script was stopped.
     pub fn record_script_stop_time(&mut self, now: WallTime) {
-        let last_stop = &mut self.state_mut().script_notes.get_mut().last_script_stop;
+        let last_stop = &mut self.state_mut().script_activity.get_mut().last_script_stop;
         if *last_stop == ScriptStopTime::JustNow {
             *last_stop = ScriptStopTime::At(now.0 / 1_000);
         }
@@ -65,7 +65,7 @@ impl Machine {
 
     /// Takes the count of expired keys removed since the last call. The count is local to this replica.
     pub fn take_expired_count(&mut self) -> u64 {
-        self.content.as_mut().map_or(0, |content| content.state.tables.take_expired_count())
+        self.dataset.as_mut().map_or(0, |content| content.state.tables.take_expired_count())
     }
 
     /// Starts tracking changed keys, and returns whether tracking was off. Has no effect while the machine is suspended.
@@ -76,7 +76,7 @@ impl Machine {
     /// Stops tracking changed keys.
     pub fn stop_tracking_changes(&mut self) {
         self.pending_effects.changes.clear();
-        if let Some(content) = &mut self.content {
+        if let Some(content) = &mut self.dataset {
             content.state.tables.untrack_changes();
         }
     }
@@ -85,7 +85,7 @@ impl Machine {
     pub fn take_changes(&mut self) -> Vec<Change> {
         let mut all = std::mem::take(&mut self.pending_effects.changes);
         let changes =
-            self.content.as_mut().and_then(|content| content.state.tables.key_changes_mut());
+            self.dataset.as_mut().and_then(|content| content.state.tables.key_changes_mut());
         all.extend(changes.map(KeyChangeLog::take).unwrap_or_default());
         all
     }

@@ -12,7 +12,7 @@ use sunstar_store::table::{Location, Name};
 use sunstar_txn::encoding::{take_argument, take_word};
 
 use super::Machine;
-use crate::api::allowance::DataLimit;
+use crate::api::memory_budget::DataLimit;
 use crate::locks::conflicts::is_unlocked;
 
 /// The approximate size limit of an encoded list of keys to evict. Keys may be long.
@@ -20,7 +20,7 @@ const VICTIM_LIST_BYTES_MAX: usize = 512 << 10;
 
 /// The keys that a leader has chosen to evict.
 #[derive(Debug, Default)]
-pub struct Victims {
+pub struct EvictionList {
     /// The encoded keys, for [`Machine::evict`]. Empty if no evictable key was found.
     pub encoded_keys: Vec<u8>,
     /// The bytes that evicting the keys frees.
@@ -60,12 +60,12 @@ impl Machine {
 
     /// Returns the bytes that prepared transactions will remove. Their additions in other groups may already be counted.
     pub fn pending_removal_bytes(&self) -> u64 {
-        let state = self.content.as_ref().map(|content| &content.state);
+        let state = self.dataset.as_ref().map(|content| &content.state);
         state.map_or(0, |state| state.pending_removals.bytes(&state.tables))
     }
 
     /// Returns the size of the keys protected from eviction because deferred commands use them. `now`: the log time.
-    pub fn protected_bytes(&self, now: WallTime) -> u64 {
+    pub fn eviction_exempt_bytes(&self, now: WallTime) -> u64 {
         self.tables_unless_suspended().map_or(0, |tables| tables.protected_bytes(now.0 / 1_000))
     }
 
@@ -87,18 +87,18 @@ impl Machine {
     }
 
     /// Chooses keys to evict, by the eviction policy. `now`: the log time.
-    pub fn choose_victims(&self, demand: EvictionGoal, now: WallTime) -> Victims {
+    pub fn choose_victims(&self, goal: EvictionGoal, now: WallTime) -> EvictionList {
         let is_open = |slot, key: &[u8]| self.is_unlocked(slot, key);
-        let chosen = self.tables().choose_victims(demand, now.0 / 1_000, &is_open);
-        let is_full = chosen.len() >= demand.keys_max / 2;
-        let mut victims = Victims { is_full, ..Victims::default() };
+        let chosen = self.tables().choose_victims(goal, now.0 / 1_000, &is_open);
+        let is_full = chosen.len() >= goal.keys_max / 2;
+        let mut victims = EvictionList { is_full, ..EvictionList::default() };
         for (Victim { name, version }, cost) in chosen {
             victims.encoded_keys.push(name.database);
             victims.encoded_keys.extend(version.to_le_bytes());
             push_argument(&mut victims.encoded_keys, name.key);
             victims.freed_bytes += cost;
             if victims.encoded_keys.len() >= VICTIM_LIST_BYTES_MAX {
-                return Victims { is_full: true, ..victims };
+                return EvictionList { is_full: true, ..victims };
             }
         }
         victims
@@ -109,7 +109,7 @@ impl Machine {
         !self.tables().has_locks() || is_unlocked(self.tables(), at(), key, LockMode::Exclusive)
     }
 
-    /// Removes the keys in [`Victims::encoded_keys`] in a log entry, except keys that have changed, are locked or are
+    /// Removes the keys in [`EvictionList::encoded_keys`] in a log entry, except keys that have changed, are locked or are
     /// migrating.
     pub fn evict(&mut self, mut list: &[u8]) {
         let tables = self.tables_mut();
@@ -123,7 +123,7 @@ impl Machine {
 
     /// Takes the count of keys evicted since the last call. The count is not replicated.
     pub fn take_evicted_count(&mut self) -> u64 {
-        self.content.as_mut().map_or(0, |content| content.state.tables.take_evicted_count())
+        self.dataset.as_mut().map_or(0, |content| content.state.tables.take_evicted_count())
     }
 }
 

@@ -1,14 +1,14 @@
-//! One replica's state and how entries change it.
+//! One replica's state machine, and the methods that apply log entries to it.
 
 mod atomic;
 pub(crate) mod batch;
 mod effects;
 pub(crate) mod eviction;
-mod movement;
-mod read_copies;
+mod migration;
+mod read_buffers;
 mod sizes;
-pub(crate) mod slices;
 mod summary;
+pub(crate) mod time_slices;
 
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
@@ -19,22 +19,22 @@ use sunstar_base::{
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
-    Access, BATCH, HasTables, LogContext, Ownership, SlotState, SlotTables, prefetch_calls,
-    prefetch_keys,
+    AccessKind, HasTables, LogContext, Ownership, PREFETCH_BATCH, SlotState, SlotTables,
+    prefetch_calls, prefetch_keys,
 };
 use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Unfinished;
 
 use self::summary::{MachineSummary, PendingEffects, SizeCounts};
-use crate::api::allowance::{Budget, EntryMemoryLimits, MemoryNeed, SizeLimit};
 use crate::api::command::{Position, SessionError, Status, WrongSlot, locate_call_key};
 use crate::api::limits::Limits;
+use crate::api::memory_budget::{EntryMemoryLimits, MemoryBudget, RequiredMemory, SizeLimit};
 use crate::calls::keyspace::LogOrigin;
 use crate::commands::cross::traces::collect_txn_traces;
 use crate::commands::entry;
 use crate::locks::conflicts::is_unlocked;
 use crate::locks::invariants;
-use crate::locks::queue::WantedKeys;
+use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
 use crate::state::metadata::Metadata;
@@ -56,7 +56,7 @@ const ORDINAL_BITS: u32 = 16;
 /// [`set_host_metadata`](Self::set_host_metadata), or for slot migration [`create_slot`](Self::create_slot),
 /// [`begin_import`](Self::begin_import), [`import_chunk`](Self::import_chunk),
 /// [`restart_import`](Self::restart_import), [`serve_slot`](Self::serve_slot), [`freeze_slot`](Self::freeze_slot),
-/// [`thaw_slot`](Self::thaw_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
+/// [`unfreeze_slot`](Self::unfreeze_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
 /// [`free_dropped_keys`](Self::free_dropped_keys), and, to learn which keys change,
 /// [`track_changes`](Self::track_changes), [`take_changes`](Self::take_changes) and
 /// [`stop_tracking_changes`](Self::stop_tracking_changes). Methods that take `&self` are queries.
@@ -69,7 +69,7 @@ pub struct Machine {
     /// The last fully applied log entry, which precedes `applied`, and the state hash after it.
     last_completed_entry: (AppliedEntry, u64),
     /// The keys and sessions. `None` while a suspended task owns them; a cached summary exists exactly during that time.
-    content: Option<Box<Dataset>>,
+    dataset: Option<Box<Dataset>>,
     summary: Option<MachineSummary>,
     pending_effects: PendingEffects,
     limits: Limits,
@@ -84,7 +84,8 @@ struct Dataset {
     state: State,
 }
 
-const SUSPENDED: &str = "nothing reads or changes a state while one of its calls is suspended";
+const SUSPENDED_PANIC: &str =
+    "nothing reads or changes a state while one of its calls is suspended";
 
 impl Machine {
     /// Creates the initial state of a group that serves the empty slots `served`, at the newest cluster version.
@@ -111,14 +112,14 @@ impl Machine {
     ) -> Self {
         state.tables.set_log_context(applied.entry_context(group));
         state.tables.record_bulk_removal();
-        let content = Some(Box::new(Dataset { sessions, state }));
+        let dataset = Some(Box::new(Dataset { sessions, state }));
         let (last_completed_entry, summary, pending_effects, limits, memory_limits) =
             Default::default();
         Self {
             group,
             applied,
             last_completed_entry,
-            content,
+            dataset,
             summary,
             pending_effects,
             limits,
@@ -129,7 +130,8 @@ impl Machine {
 
     /// Returns the tables and sessions, so that the caller can free them incrementally.
     pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
-        let Dataset { sessions, state: State { tables, .. } } = *self.content.expect(SUSPENDED);
+        let Dataset { sessions, state: State { tables, .. } } =
+            *self.dataset.expect(SUSPENDED_PANIC);
         (tables, sessions)
     }
 
@@ -203,10 +205,10 @@ impl Machine {
 
     /// Sets the offset from log time to wall-clock time, in microseconds. Existing expiries are in log time and do not
     /// change. Returns false if the cluster version has no such offset.
-    pub fn set_wall_clock_offset(&mut self, ahead: i64) -> bool {
+    pub fn set_wall_clock_offset(&mut self, offset: i64) -> bool {
         let is_known = self.rules().has_dates();
         if is_known {
-            self.applied.wall_offset = ahead;
+            self.applied.wall_offset = offset;
             self.sync_table_context();
         }
         is_known
@@ -225,8 +227,8 @@ impl Machine {
     }
 
     fn sync_table_context(&mut self) {
-        let moment = self.applied.entry_context(self.group);
-        self.tables_mut().set_log_context(moment);
+        let context = self.applied.entry_context(self.group);
+        self.tables_mut().set_log_context(context);
     }
 
     /// A planted bug: removes the keys that have expired by the replica's own clock.
@@ -234,8 +236,9 @@ impl Machine {
         if self.is_suspended() {
             return;
         }
-        let moment = LogContext { now_ms: now.0 / 1_000, ..self.applied.entry_context(self.group) };
-        self.tables_mut().set_log_context(moment);
+        let context =
+            LogContext { now_ms: now.0 / 1_000, ..self.applied.entry_context(self.group) };
+        self.tables_mut().set_log_context(context);
         self.tables_mut().remove_expired(EXPIRED_KEYS_PER_ENTRY);
         self.sync_table_context();
     }
@@ -246,7 +249,7 @@ impl Machine {
         self.tables_unless_suspended()?.next_expiry()
     }
 
-    /// Opens a session: the `ordinal`-th, from 0, of the entry. Its id is never given again.
+    /// Opens a session with an ID that is never reused. `ordinal` numbers the log entry's new sessions from 0.
     ///
     /// Sessions not used for [`SESSION_IDLE_MAX`](crate::SESSION_IDLE_MAX) of log time are closed first.
     ///
@@ -259,8 +262,8 @@ impl Machine {
         self.open_owned_session(None, ordinal)
     }
 
-    /// Like [`Self::open_session`], and closes the sessions of earlier runs of `owner`. Their commands that are still in flight
-    /// are then refused, so none runs twice.
+    /// Like [`Self::open_session`], and closes the sessions that `owner` had before it restarted. Their commands that
+    /// are still in flight are then refused, so none runs twice.
     ///
     /// # Errors
     /// As [`Self::open_session`].
@@ -276,13 +279,13 @@ impl Machine {
         assert!(ordinal >> ORDINAL_BITS == 0, "ordinal {ordinal} in entry {}", self.applied.index);
         let id = SessionId(self.applied.index.0 << ORDINAL_BITS | u64::from(ordinal));
         let timestamp = self.applied.timestamp;
-        self.content_mut().sessions.open(id, owner, timestamp)?;
+        self.dataset_mut().sessions.open(id, owner, timestamp)?;
         Ok(id)
     }
 
     /// Closes a session, if it is open, and forgets its results.
     pub fn close_session(&mut self, session: SessionId) {
-        self.content_mut().sessions.close(session);
+        self.dataset_mut().sessions.close(session);
     }
 
     /// Ends the lease of the blocked client `id`, which may have disconnected. Call only while applying a log entry.
@@ -295,9 +298,9 @@ impl Machine {
     }
 
     /// Sets the memory limit for the rest of the current log entry. Has no effect before cluster version 4.
-    pub const fn set_limit(&mut self, allowance: SizeLimit) {
+    pub const fn set_limit(&mut self, size_limit: SizeLimit) {
         if self.rules().has_allowances() {
-            self.memory_limits.size_limit = allowance;
+            self.memory_limits.size_limit = size_limit;
         }
     }
 
@@ -310,19 +313,19 @@ impl Machine {
     /// a reply of up to the state's size plus `reply_bytes`.
     pub fn set_read_memory_limit(&mut self, bytes: u64, reply_bytes: u64) {
         let State { tables, read_budget, read_reply_bytes_max, .. } = self.state_mut();
-        let allowance =
+        let size_limit =
             SizeLimit { bytes_max: tables.memory().saturating_add(bytes), is_hard: true };
-        *read_budget = Budget::new(allowance, &Limits::STANDARD, tables.memory(), 0);
+        *read_budget = MemoryBudget::new(size_limit, &Limits::STANDARD, tables.memory(), 0);
         *read_reply_bytes_max = tables.memory().saturating_add(reply_bytes);
     }
 
-    /// Divides the memory for reads that unpack streams evenly among the node's `groups` non-empty groups.
+    /// Splits the node's memory budget for stream-unpacking reads evenly among its `groups` non-empty groups.
     pub fn divide_read_memory(&mut self, groups: usize) {
         self.state_mut().reads_sharing_budget = groups.max(1);
     }
 
     /// Takes the largest memory requirement of the commands deferred or rejected for memory since the last call.
-    pub const fn take_memory_need(&mut self) -> Option<MemoryNeed> {
+    pub const fn take_memory_need(&mut self) -> Option<RequiredMemory> {
         self.memory_limits.largest_memory_need.take()
     }
 
@@ -372,24 +375,24 @@ impl Machine {
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
 
-    /// Reads `keys` and passes each result to `tell`, in order. The errors are `NotFound`, `WrongType`, `WrongSlot`,
+    /// Reads `keys` and passes each result to `on_result`, in order. The errors are `NotFound`, `WrongType`, `WrongSlot`,
     /// and `ValueTooLarge` for a long string, which only a Redis call can read.
     pub fn get_all<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
-        mut tell: impl FnMut(Result<&[u8], Status>),
+        mut on_result: impl FnMut(Result<&[u8], Status>),
     ) {
-        let (mut keys, mut next) = (keys.fuse(), [&[][..]; BATCH]);
-        let mut located = [Location::default(); BATCH];
+        let (mut keys, mut next) = (keys.fuse(), [&[][..]; PREFETCH_BATCH]);
+        let mut located = [Location::default(); PREFETCH_BATCH];
         loop {
             let places = next.iter_mut().zip(&mut located).zip(&mut keys);
             let count =
                 places.map(|((next, at), key)| (*next, *at) = (key, Location::of_key(key))).count();
             if count > 1 {
-                prefetch_keys(self.tables(), &located[..count], Access::Read);
+                prefetch_keys(self.tables(), &located[..count], AccessKind::Read);
             }
             for (key, at) in next[..count].iter().zip(&located) {
-                tell(match self.get_at(*at, key) {
+                on_result(match self.get_at(*at, key) {
                     Ok(Some(entry)) => entry
                         .text()
                         .ok_or(Status::WrongType)
@@ -398,7 +401,7 @@ impl Machine {
                     Err(WrongSlot) => Err(Status::WrongSlot),
                 });
             }
-            if count < BATCH {
+            if count < PREFETCH_BATCH {
                 return;
             }
         }
@@ -406,12 +409,13 @@ impl Machine {
 
     /// Prefetches the keys of the first few calls into the CPU cache. Returns the number of calls covered.
     pub fn prefetch_calls<'c>(&self, calls: impl Iterator<Item = (Slot, &'c [u8])>) -> usize {
-        let (mut located, mut next) = ([Location::default(); BATCH], [&[][..]; BATCH]);
+        let (mut located, mut next) =
+            ([Location::default(); PREFETCH_BATCH], [&[][..]; PREFETCH_BATCH]);
         let places = located.iter_mut().zip(&mut next).zip(calls);
         let count = places
             .map(|((at, next), (slot, call))| (*at, *next) = (locate_call_key(slot, call), call))
             .count();
-        prefetch_calls(self.tables(), &located[..count], Access::Read, &|at| next[at]);
+        prefetch_calls(self.tables(), &located[..count], AccessKind::Read, &|at| next[at]);
         count
     }
 
@@ -445,7 +449,7 @@ impl Machine {
         if !tables.owns(Slot::of_key(key)) {
             return Vec::new();
         }
-        WantedKeys::for_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
+        WantedLocks::for_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
     }
 
     /// Returns the prepare and decision records of cross-group transactions; none while the machine is suspended.
@@ -454,7 +458,7 @@ impl Machine {
         self.tables_unless_suspended().into_iter().flat_map(transactions::unfinished_txns)
     }
 
-    /// The unfinished transactions, encoded for the reconciliation after a lost majority (`txn::traces`).
+    /// Encodes the unfinished transactions, so that they can be reconciled after a loss of quorum (`txn::traces`).
     #[doc(hidden)]
     pub fn txn_traces(&self) -> Vec<u8> {
         sunstar_txn::traces::encode(
@@ -477,43 +481,43 @@ impl Machine {
         self.tables_unless_suspended().into_iter().for_each(invariants::check_invariants);
     }
 
-    /// Index and term of the last entry begun, and the latest time stamp so far.
+    /// Returns the index and term of the last log entry begun, and the highest log timestamp so far.
     pub const fn applied(&self) -> (Index, Term, WallTime) {
         (self.applied.index, self.applied.term, self.applied.timestamp)
     }
 
     #[inline]
-    const fn content(&self) -> &Dataset {
-        self.content.as_ref().expect(SUSPENDED)
+    const fn dataset(&self) -> &Dataset {
+        self.dataset.as_ref().expect(SUSPENDED_PANIC)
     }
 
     #[inline]
-    const fn content_mut(&mut self) -> &mut Dataset {
-        self.content.as_mut().expect(SUSPENDED)
+    const fn dataset_mut(&mut self) -> &mut Dataset {
+        self.dataset.as_mut().expect(SUSPENDED_PANIC)
     }
 
     #[inline]
     pub(crate) const fn tables(&self) -> &SlotTables {
-        &self.content().state.tables
+        &self.dataset().state.tables
     }
 
     #[inline]
     pub(crate) const fn tables_mut(&mut self) -> &mut SlotTables {
-        &mut self.content_mut().state.tables
+        &mut self.dataset_mut().state.tables
     }
 
     #[inline]
     pub(crate) const fn state(&self) -> &State {
-        &self.content().state
+        &self.dataset().state
     }
 
     #[inline]
     const fn state_mut(&mut self) -> &mut State {
-        &mut self.content_mut().state
+        &mut self.dataset_mut().state
     }
 
     pub(crate) const fn open_sessions(&self) -> &Sessions {
-        &self.content().sessions
+        &self.dataset().sessions
     }
 
     pub(crate) const fn metadata(&self) -> &Metadata {
@@ -526,7 +530,7 @@ impl Machine {
 
     /// Returns the tables, unless the machine is suspended.
     pub(crate) fn tables_unless_suspended(&self) -> Option<&SlotTables> {
-        self.content.as_ref().map(|content| &content.state.tables)
+        self.dataset.as_ref().map(|content| &content.state.tables)
     }
 
     /// Returns the states of all slots, which no call changes.
@@ -539,11 +543,11 @@ impl Machine {
         if let Some(summary) = &self.summary {
             return summary.counts;
         }
-        let Dataset { sessions, state: State { tables, .. } } = self.content();
+        let Dataset { sessions, state: State { tables, .. } } = self.dataset();
         SizeCounts {
             key_count: tables.entry_count() - tables.record_count(),
             expiring_keys: tables.expiring_keys(),
-            internal_records: tables.record_count() - tables.marker_count(),
+            internal_records: tables.record_count() - tables.transient_count(),
             bytes: tables.memory() + sessions.bytes() + self.host_metadata().len() as u64,
             session_count: sessions.len(),
         }
@@ -573,12 +577,12 @@ impl Machine {
     }
 
     /// Returns how many records of `ONCE` replies there are: one for each session and slot.
-    pub fn once_count(&self) -> u64 {
+    pub fn once_record_count(&self) -> u64 {
         self.size_counts().internal_records
     }
 
-    /// Bytes of keys, values and sessions, with a fixed overhead for each, and of the metadata: about the
-    /// memory they take, the same on every replica.
+    /// Returns the approximate memory use of keys, values and sessions (each with a fixed overhead) and of the
+    /// metadata. The result is the same on every replica.
     #[inline]
     pub fn bytes(&self) -> u64 {
         self.size_counts().bytes
@@ -591,7 +595,7 @@ impl Machine {
 
     /// Returns the open sessions, by id.
     pub fn session_views(&self) -> impl Iterator<Item = SessionView> {
-        self.content().sessions.views()
+        self.dataset().sessions.views()
     }
 
     /// Returns how many slots are served.
@@ -630,12 +634,12 @@ impl Machine {
         if let Some(summary) = &self.summary {
             return summary.state_hash;
         }
-        let ([keys, sessions, metadata], slots) = parts(self.content());
+        let ([keys, sessions, metadata], slots) = parts(self.dataset());
         let parts = [keys, sessions, slots.into_iter().fold(0, u64::wrapping_add), metadata];
         let AppliedEntry { index, term, timestamp, clock, version, wall_offset } = self.applied;
-        let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
+        let header = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
         let counts = [self.tables().entry_count(), self.session_count() as u64];
-        let mut seed = content_hash::of_words(content_hash::of_words(0, &place), &counts);
+        let mut seed = content_hash::of_words(content_hash::of_words(0, &header), &counts);
         if self.rules().stores_cluster_version() {
             seed = content_hash::of_words(seed, &[version.0.into(), wall_offset.cast_unsigned()]);
         }

@@ -1,7 +1,7 @@
 //! The sizes of slots and keys, for operators. A machine that is suspended reports none.
 
 use sunstar_base::Slot;
-use sunstar_store::table::{Name, bytes_of};
+use sunstar_store::table::{Name, entry_cost};
 
 use super::Machine;
 
@@ -25,7 +25,7 @@ impl Machine {
             let rounds = tables.slot_totals(slot).1.div_ceil(count).max(1);
             let entries = tables.slot_entries(slot, round % rounds * count).take(count);
             entries.filter(|it| !it.is_record()).map(|it| {
-                (it.name().database, it.name().key, bytes_of(it).under(tables.context().rules))
+                (it.name().database, it.name().key, entry_cost(it).under(tables.context().rules))
             })
         })
     }
@@ -34,6 +34,6 @@ impl Machine {
     pub fn key_bytes(&self, slot: Slot, database: u8, key: &[u8]) -> Option<u64> {
         let tables = self.tables_unless_suspended()?;
         let entry = tables.live_entry(slot, Name { database, ..Name::of_key(key) })?;
-        Some(bytes_of(entry).under(tables.context().rules))
+        Some(entry_cost(entry).under(tables.context().rules))
     }
 }

@@ -1,4 +1,4 @@
-//! The state that a machine retains while a suspended task owns its keys and sessions (`slices`).
+//! The state that a machine retains while a suspended task owns its keys and sessions (`time_slices`).
 
 use std::rc::Rc;
 

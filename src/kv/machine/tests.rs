@@ -42,9 +42,9 @@ fn machine_matches_the_reference_model() {
         let mut histories = EntryGenerator::new(seed);
         for _ in 0..600 {
             let entry = histories.next_entry();
-            let told = apply_entry(&mut machine, &entry);
-            assert_eq!(told, model.apply(&entry), "seed {seed}: {entry:?}");
-            if let Output::Answers(answers) = told {
+            let output = apply_entry(&mut machine, &entry);
+            assert_eq!(output, model.apply(&entry), "seed {seed}: {entry:?}");
+            if let Output::Answers(answers) = output {
                 seen.extend(answers.iter().map(|answer| (answer.status, answer.duplicate)));
             }
             assert_eq!(machine.slot_counts(), model.slot_counts(), "seed {seed}: {entry:?}");
@@ -81,14 +81,14 @@ fn replica_restored_from_a_snapshot_is_identical() {
         let frozen = (machine.applied(), machine.state_hash(), machine.bytes());
         let mut snapshot = machine.snapshot();
         assert_eq!(snapshot.applied(), frozen.0);
-        let (mut pieces, mut missed) = (Vec::new(), Vec::new());
-        while let Some(piece) = snapshot.next_chunk(300) {
-            pieces.push(piece);
+        let (mut chunks, mut missed) = (Vec::new(), Vec::new());
+        while let Some(chunk) = snapshot.next_chunk(300) {
+            chunks.push(chunk);
             missed.push(histories.next_entry());
             apply_entry(&mut machine, missed.last().expect("just pushed"));
         }
 
-        let mut other = restore(GROUP, &pieces);
+        let mut other = restore(GROUP, &chunks);
         assert_eq!(other.state_hash(), other.recomputed_state_hash(), "seed {seed}");
         let restored = (other.applied(), other.state_hash(), other.bytes());
         assert_eq!(restored, frozen, "seed {seed}");
@@ -143,8 +143,8 @@ fn state_hash_covers_every_part_of_the_state() {
     changed(&machine, "slot frozen");
     machine.create_slot(Slot::of_key(b"")).expect("absent");
     changed(&machine, "slot created");
-    for annex in [&b"a"[..], b"b", b"a\0"] {
-        machine.set_host_metadata(Bytes::copy_of(annex));
+    for metadata in [&b"a"[..], b"b", b"a\0"] {
+        machine.set_host_metadata(Bytes::copy_of(metadata));
         changed(&machine, "annex");
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
     }
@@ -263,9 +263,9 @@ fn snapshot_shares_the_host_metadata_of_its_entry() {
     let mut snapshot = machine.snapshot();
     assert_eq!(machine.host_metadata().as_ptr(), at, "nothing was copied");
     machine.set_host_metadata(Bytes::copy_of(b"later"));
-    let pieces = snapshot_chunks(&mut snapshot, 1_000);
-    assert!(pieces.iter().all(|piece| piece.len() < 70_000), "written in parts");
-    let restored = restore(GROUP, &pieces);
+    let chunks = snapshot_chunks(&mut snapshot, 1_000);
+    assert!(chunks.iter().all(|piece| piece.len() < 70_000), "written in parts");
+    let restored = restore(GROUP, &chunks);
     assert_eq!((restored.state_hash(), &restored.host_metadata()[..]), (hash, &bytes[..]));
     assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
 }

@@ -10,14 +10,14 @@ use sunstar_base::{Rules, Slot};
 use sunstar_store::collection::Format;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::LogContext;
-use sunstar_store::table::records::{DECISION_PREFIX, KEY_LOCK, PREPARE, decision_name};
+use sunstar_store::table::records::{DECISION_PREFIX, KEY_LOCK_PREFIX, PREPARE, decision_name};
 use sunstar_store::table::{Entry, Name};
 use sunstar_store::transfer::{Change, Piece, SlotContent};
 use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 
-use crate::api::allowance::Budget;
 use crate::api::limits::Limits;
+use crate::api::memory_budget::MemoryBudget;
 use crate::calls::keyspace::{CallContext, Keyspace, LogOrigin};
 use crate::commands::cross::participant::{apply_prepared, commit_prepared};
 use crate::commands::cross::prepared::PrepareRecord;
@@ -45,15 +45,15 @@ struct MultiSlotRecord {
 
 impl CommitDecisions {
     /// Collects the commit decisions in a backup's next chunk. Ignores a malformed chunk, which fails when applied.
-    pub fn scan_chunk(&mut self, piece: &[u8]) {
+    pub fn scan_chunk(&mut self, chunk: &[u8]) {
         let is_decision =
             |name: Name<'_>| name.is_record && name.key.first() == Some(&DECISION_PREFIX);
-        let Ok(piece) = Piece::parse(piece) else { return };
-        let slot = piece.header.slot;
-        if (piece.header.sequence, piece.header.old_hash) == (0, 0) {
+        let Ok(chunk) = Piece::parse(chunk) else { return };
+        let slot = chunk.header.slot;
+        if (chunk.header.sequence, chunk.header.old_hash) == (0, 0) {
             self.multi_slot.remove(&slot);
         }
-        for change in piece.changes() {
+        for change in chunk.changes() {
             match change {
                 Change::Put { name, value, .. } if is_decision(name) => {
                     let slots = value.get(Transaction::BYTES..).and_then(slots_of);
@@ -95,7 +95,7 @@ impl CommitDecisions {
         let is_prepared = |it: &&Entry| {
             it.is_record()
                 && (it.key() == [PREPARE]
-                    || it.key().starts_with(&[KEY_LOCK, LockKind::Prepared as u8]))
+                    || it.key().starts_with(&[KEY_LOCK_PREFIX, LockKind::Prepared as u8]))
         };
         let holders = content.table().entries().filter(is_prepared).filter_map(transaction_of);
         holders.filter(|it| self.has_committed(it, slot)).collect()
@@ -111,19 +111,19 @@ impl CommitDecisions {
         let all = self
             .multi_slot
             .iter()
-            .flat_map(|(&keeper, all)| all.values().map(move |it| (keeper, it)));
+            .flat_map(|(&record_slot, all)| all.values().map(move |it| (record_slot, it)));
         all.filter(move |(_, it)| it.slots.binary_search(&slot).is_ok())
             .filter(|_| !is_planted(PlantedBug::BackupFinishesKeepersOnly))
-            .filter_map(|(keeper, it)| {
+            .filter_map(|(record_slot, it)| {
                 let record = Entry::from_parts(
                     it.encoded_chunks.iter().map(|(form, part)| (*form, &part[..])),
                 );
                 let prepared = PrepareRecord::decode(&record.text()?.bytes(), None)?;
-                self.has_committed(&prepared.transaction, keeper).then_some(prepared)
+                self.has_committed(&prepared.transaction, record_slot).then_some(prepared)
             })
     }
 
-    /// Executes the slot's prepared requests whose transactions have committed.
+    /// Applies to a backed-up slot the prepared writes of the transactions that have committed.
     pub fn apply_committed_writes(&self, content: &mut SlotContent) {
         let slot = content.slot();
         if !self.affects_slot(content) || is_planted(PlantedBug::BackupIgnoresDecisions) {
@@ -137,16 +137,18 @@ impl CommitDecisions {
         let bounds = CallContext {
             log_origin: LogOrigin::default(),
             limits: &Limits::STANDARD,
-            budget: Budget::UNLIMITED,
+            budget: MemoryBudget::UNLIMITED,
         };
         let mut space = Keyspace::for_write(&mut state, run_command, slot, bounds);
         // Prepared transactions never write the same key, so they can be applied in any order.
-        let own =
+        let own_result =
             self.committed_txns(content).iter().try_for_each(|it| commit_prepared(&mut space, it));
-        own.and_then(|()| {
-            self.prepares_in_other_slots(slot).try_for_each(|it| apply_prepared(&mut space, &it))
-        })
-        .expect("these writes were tried on the same keys, and now have no limit");
+        own_result
+            .and_then(|()| {
+                self.prepares_in_other_slots(slot)
+                    .try_for_each(|it| apply_prepared(&mut space, &it))
+            })
+            .expect("these writes were tried on the same keys, and now have no limit");
         drop(space);
         *content = SlotContent::from_tables(&state.tables, slot);
     }

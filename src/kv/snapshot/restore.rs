@@ -16,7 +16,7 @@ use crate::machine::Machine;
 use crate::state::State;
 use crate::state::applied::AppliedEntry;
 use crate::state::metadata::{CHUNK_BYTES, Metadata};
-use crate::state::session::{Lookup, SavedResult, Session, Sessions};
+use crate::state::session::{CachedResult, SequenceState, Session, Sessions};
 use crate::state::sources::script_sha1;
 
 /// Why a snapshot cannot be restored.
@@ -115,7 +115,7 @@ pub struct Restorer {
     /// The end of the most recent range of served slots. Ranges must ascend.
     last_served_slot: Option<Slot>,
     /// The most recent frozen or importing slot. These must ascend, and no range of served slots may follow.
-    moving_slot: Option<Slot>,
+    migrating_slot: Option<Slot>,
     /// The slot whose entries are being read. Slots must ascend, and no session may follow.
     current_slot: Option<Slot>,
     /// The sequence number of the most recent result record, if its reply may still follow.
@@ -134,7 +134,7 @@ impl Restorer {
             sessions: Sessions::default(),
             state: State::new(&SlotSet::new()),
             last_served_slot: None,
-            moving_slot: None,
+            migrating_slot: None,
             current_slot: None,
             last_result: None,
             expected_hash: None,
@@ -175,22 +175,24 @@ impl Restorer {
 
     /// Reads one record, after checking that its kind is allowed at this position.
     fn read_record(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let begun = self.last_applied.is_some() && self.expected_hash.is_none();
-        let sessions = begun && self.current_slot.is_none();
+        let is_in_body = self.last_applied.is_some() && self.expected_hash.is_none();
+        let sessions = is_in_body && self.current_slot.is_none();
         let offsets = sessions && self.sessions.len() == 0;
         let states = offsets && self.state.tables.offsets().next_slot(Slot::default()).is_none();
         let rules = self.last_applied.map(|it| it.version.rules()).unwrap_or_default();
         match kind {
             kind::HEADER_RECORD if self.last_applied.is_none() => self.read_header(reader),
             kind::METADATA_RECORD
-                if states && self.last_served_slot.or(self.moving_slot).is_none() =>
+                if states && self.last_served_slot.or(self.migrating_slot).is_none() =>
             {
                 self.read_metadata(reader)
             }
-            kind::SERVED_SLOTS if states && self.moving_slot.is_none() => {
+            kind::SERVED_SLOTS if states && self.migrating_slot.is_none() => {
                 self.read_served_range(reader)
             }
-            kind::FROZEN_SLOT | kind::IMPORTING if states => self.read_moving_slot(kind, reader),
+            kind::FROZEN_SLOT | kind::IMPORTING_SLOT if states => {
+                self.read_moving_slot(kind, reader)
+            }
             kind::CLOCK_OFFSET if offsets => self.read_clock_offset(reader),
             kind::SESSION_RECORD if sessions => self.read_session(kind, reader),
             kind::OWNED_SESSION if sessions && rules.has_session_owners() => {
@@ -200,12 +202,12 @@ impl Restorer {
                 self.read_cached_result(reader)
             }
             kind::CACHED_REPLY if sessions && self.last_result.is_some() => self.read_reply(reader),
-            kind::SLOT_RECORD if begun => self.read_slot(reader),
-            kind::KEY_ENTRY if begun && self.current_slot.is_some() => self.read_entry(reader),
-            kind::SCRIPT_SOURCE if begun && rules.keeps_scripts() => {
+            kind::SLOT_RECORD if is_in_body => self.read_slot(reader),
+            kind::KEY_ENTRY if is_in_body && self.current_slot.is_some() => self.read_entry(reader),
+            kind::SCRIPT_SOURCE if is_in_body && rules.keeps_scripts() => {
                 self.read_script_source(reader)
             }
-            kind::END if begun => self.read_end(reader),
+            kind::END_RECORD if is_in_body => self.read_end(reader),
             kind::HEADER_RECORD..=kind::OWNED_SESSION => Err(RestoreError::MisplacedRecord(kind)),
             _ => Err(RestoreError::UnknownRecord(kind)),
         }
@@ -272,9 +274,9 @@ impl Restorer {
         let number = u16::from_le_bytes(reader.take_array()?);
         let bad = RestoreError::BadSlot(number);
         let slot = Slot::new(number).ok_or(bad)?;
-        let since = Index(reader.u64()?);
+        let log_index = Index(reader.u64()?);
         let state = if kind == kind::FROZEN_SLOT {
-            SlotState::Frozen { log_index: since }
+            SlotState::Frozen { log_index }
         } else {
             let (next, hash) = (reader.u64()?, reader.u64()?);
             let flags = u8::from_le_bytes(reader.take_array()?);
@@ -284,13 +286,14 @@ impl Restorer {
             }
             let (is_final, round_done) =
                 (flags & flag::FINAL_ROUND != 0, flags & flag::ROUND_COMPLETE != 0);
-            SlotState::Arriving(Import { id: since, next, hash, is_final, round_done })
+            SlotState::Arriving(Import { id: log_index, next, hash, is_final, round_done })
         };
         let applied = self.last_applied.map_or(Index(0), |applied| applied.index);
-        if Some(slot) <= self.moving_slot || self.state.tables.owns(slot) || since > applied {
+        if Some(slot) <= self.migrating_slot || self.state.tables.owns(slot) || log_index > applied
+        {
             return Err(bad);
         }
-        self.moving_slot = Some(slot);
+        self.migrating_slot = Some(slot);
         self.state.tables.ownership_mut().set(slot, state);
         Ok(())
     }
@@ -336,11 +339,11 @@ impl Restorer {
         // Results must have ascending sequence numbers within the session's window.
         let above = sequence.0.checked_sub(session.lowest_sequence().0)
             >= Some(session.window_len() as u64);
-        if !above || !matches!(session.look_up(sequence), Lookup::New) {
+        if !above || !matches!(session.look_up(sequence), SequenceState::New) {
             return Err(bad);
         }
         let status = status.ok_or(bad)?;
-        sums.cache_result(session, sequence, SavedResult { number, index, position, status });
+        sums.cache_result(session, sequence, CachedResult { number, index, position, status });
         self.last_result = Some(sequence);
         Ok(())
     }
@@ -377,12 +380,12 @@ impl Restorer {
         let name = Name::read(flags, reader.take(key_length as usize)?);
         let name = name.ok_or(RestoreError::BadKey(slot))?;
         let value = reader.take(value_length as usize)?;
-        let is_sound = version < VERSION_END
+        let is_valid = version < VERSION_END
             && expires == (expiry != 0)
             && (name.is_record || Slot::of_key(name.key) == slot);
         let mut cursor = self.state.tables.raw_cursor(slot, name);
         let form = Format::validate(flags, value).ok_or(RestoreError::BadKey(slot))?;
-        if !is_sound || cursor.entry().is_some() != form.is_continuation() {
+        if !is_valid || cursor.entry().is_some() != form.is_continuation() {
             return Err(RestoreError::BadKey(slot));
         }
         cursor.load_encoded(form, value, Meta { version, expiry });

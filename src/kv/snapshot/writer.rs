@@ -40,10 +40,10 @@ pub(crate) mod kind {
     pub(crate) const CACHED_RESULT: u8 = 3;
     pub(crate) const SLOT_RECORD: u8 = 4;
     pub(crate) const KEY_ENTRY: u8 = 5;
-    pub(crate) const END: u8 = 6;
+    pub(crate) const END_RECORD: u8 = 6;
     pub(crate) const SERVED_SLOTS: u8 = 7;
     pub(crate) const FROZEN_SLOT: u8 = 8;
-    pub(crate) const IMPORTING: u8 = 9;
+    pub(crate) const IMPORTING_SLOT: u8 = 9;
     pub(crate) const METADATA_RECORD: u8 = 10;
     pub(crate) const CACHED_REPLY: u8 = 11;
     pub(crate) const CLOCK_OFFSET: u8 = 12;
@@ -59,7 +59,7 @@ pub(crate) mod flag {
     pub(crate) const HAS_EXPIRY: u8 = 2;
 }
 
-/// A state frozen at one entry. It releases the pages that it shares as they are written, or when it is dropped.
+/// A copy-on-write snapshot at one log entry. Each shared page is released once written, or when this is dropped.
 pub struct Snapshot {
     group: GroupId,
     last_applied: AppliedEntry,
@@ -93,13 +93,13 @@ pub struct Snapshot {
 #[derive(Clone, Copy, Debug)]
 enum NextRecord {
     Header,
-    /// The metadata, from this byte on.
+    /// The next record is the chunk of host metadata that starts at this byte offset.
     Metadata(usize),
-    /// The first range of served slots at or after the given slot.
+    /// The next record is the first range of served slots at or after the given slot.
     ServedSlots(Slot),
-    /// The first frozen or importing slot at or after the given slot.
-    MovingSlot(Slot),
-    /// The first slot with a clock offset at or after the given slot.
+    /// The next record is the first frozen or importing slot at or after the given slot.
+    MigratingSlot(Slot),
+    /// The next record is the first clock offset at or after the given slot.
     ClockOffset(Slot),
     Session(usize),
     /// The cached results of a session: its index, and the starting position in its window.
@@ -123,7 +123,7 @@ impl Snapshot {
         self.overwritten_sizes.bytes()
     }
 
-    /// Index and term of the last entry that the snapshot includes, and the latest time stamp up to there.
+    /// Returns the index and term of the snapshot's last log entry, and the highest log timestamp up to that entry.
     pub const fn applied(&self) -> (Index, Term, WallTime) {
         (self.last_applied.index, self.last_applied.term, self.last_applied.timestamp)
     }
@@ -150,7 +150,7 @@ impl Snapshot {
             NextRecord::Header => self.write_header(out),
             NextRecord::Metadata(at) => self.write_metadata(out, at),
             NextRecord::ServedSlots(from) => self.write_served_slots(out, from),
-            NextRecord::MovingSlot(from) => self.write_moving_slot(out, from),
+            NextRecord::MigratingSlot(from) => self.write_migrating_slot(out, from),
             NextRecord::ClockOffset(from) => self.write_clock_offset(out, from),
             NextRecord::Session(at) => self.write_session(out, at),
             NextRecord::CachedResults(at, from) => self.write_cached_result(out, at, from),
@@ -193,7 +193,7 @@ impl Snapshot {
 
     fn write_served_slots(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
         let Some((first, last)) = self.ownership.next_served_range(from) else {
-            return NextRecord::MovingSlot(Slot::default());
+            return NextRecord::MigratingSlot(Slot::default());
         };
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
             self.written_hash =
@@ -201,10 +201,10 @@ impl Snapshot {
         }
         encode(out, kind::SERVED_SLOTS, &[first.number(), last.number()], &[]);
         Slot::new(last.number() + 1)
-            .map_or(NextRecord::MovingSlot(Slot::default()), NextRecord::ServedSlots)
+            .map_or(NextRecord::MigratingSlot(Slot::default()), NextRecord::ServedSlots)
     }
 
-    fn write_moving_slot(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
+    fn write_migrating_slot(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
         let Some((slot, state)) = self.ownership.migrating_slots_from(from).next() else {
             return NextRecord::ClockOffset(Slot::default());
         };
@@ -215,14 +215,14 @@ impl Snapshot {
                 encode(out, kind::FROZEN_SLOT, &[slot.number()], &[log_index.0]);
             }
             SlotState::Arriving(Import { id, next, hash, is_final, round_done }) => {
-                encode(out, kind::IMPORTING, &[slot.number()], &[id.0, next, hash]);
+                encode(out, kind::IMPORTING_SLOT, &[slot.number()], &[id.0, next, hash]);
                 let flags = (u8::from(is_final) * flag::FINAL_ROUND)
                     | (u8::from(round_done) * flag::ROUND_COMPLETE);
                 out.push(flags);
             }
         }
         Slot::new(slot.number() + 1)
-            .map_or(NextRecord::ClockOffset(Slot::default()), NextRecord::MovingSlot)
+            .map_or(NextRecord::ClockOffset(Slot::default()), NextRecord::MigratingSlot)
     }
 
     fn write_clock_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
@@ -256,7 +256,7 @@ impl Snapshot {
 
     fn write_cached_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> NextRecord {
         let session = &self.sessions[at].1;
-        let Some((place, sequence, result)) = session.result_from(from) else {
+        let Some((position, sequence, result)) = session.result_from(from) else {
             return NextRecord::Session(at + 1);
         };
         let words = [sequence.0, result.number.cast_unsigned(), result.index.0];
@@ -267,13 +267,13 @@ impl Snapshot {
             out.push(kind::CACHED_REPLY);
             push_argument(out, reply);
         }
-        NextRecord::CachedResults(at, place + 1)
+        NextRecord::CachedResults(at, position + 1)
     }
 
     fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> NextRecord {
-        let (number, place) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
+        let (number, offset) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
         let Some(page) = self.pages.get_mut(number) else { return NextRecord::ScriptSource };
-        match page.as_deref().and_then(|page| page.entry(place, from)) {
+        match page.as_deref().and_then(|page| page.entry(offset, from)) {
             Some(entry) => {
                 if from == 0 && self.value_progress == DiffCursor::default() {
                     let slot = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
@@ -290,7 +290,7 @@ impl Snapshot {
                 self.value_progress = rest.unwrap_or_default();
                 NextRecord::Slot(slot, from + usize::from(rest.is_none()))
             }
-            None if page.is_none() || place + 1 == PAGE_SLOTS => {
+            None if page.is_none() || offset + 1 == PAGE_SLOTS => {
                 *page = None::<Rc<Page>>;
                 self.overwritten_sizes.set(number, 0);
                 NextRecord::Slot((number + 1) * PAGE_SLOTS, 0)
@@ -308,9 +308,9 @@ impl Snapshot {
     }
 
     fn write_end(&self, out: &mut Vec<u8>) -> NextRecord {
-        let (written, held) = (self.written_hash, self.expected_hash);
-        assert!(written == held, "{}: content changed by itself in memory", self.group);
-        encode(out, kind::END, &[], &[self.session_count, self.key_count, self.state_hash]);
+        let (written, expected) = (self.written_hash, self.expected_hash);
+        assert!(written == expected, "{}: content changed by itself in memory", self.group);
+        encode(out, kind::END_RECORD, &[], &[self.session_count, self.key_count, self.state_hash]);
         NextRecord::Done
     }
 }

@@ -9,7 +9,7 @@ use crate::planted::{PlantedBug, is_planted};
 /// The index, term and time of the last log entry applied to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AppliedEntry {
-    /// The entry's index. Increases.
+    /// The log entry's index, which strictly increases.
     pub(crate) index: Index,
     /// The entry's term. Never decreases.
     pub(crate) term: Term,

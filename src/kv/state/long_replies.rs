@@ -33,10 +33,12 @@ impl LongReplies {
     ) -> bool {
         self.expire(now_ms);
         let (token, expires_at_ms) = (handle.token, now_ms + REPLY_TTL_MS);
-        if let Some(kept) = self.0.iter_mut().find(|kept| kept.token == token) {
-            (kept.reader_count, kept.expires_at_ms) =
-                (kept.reader_count.saturating_add(1), expires_at_ms);
-        } else if self.0.iter().map(|kept| kept.parts.copied_bytes()).sum::<usize>() <= bytes_max {
+        if let Some(buffered) = self.0.iter_mut().find(|buffered| buffered.token == token) {
+            (buffered.reader_count, buffered.expires_at_ms) =
+                (buffered.reader_count.saturating_add(1), expires_at_ms);
+        } else if self.0.iter().map(|buffered| buffered.parts.copied_bytes()).sum::<usize>()
+            <= bytes_max
+        {
             self.0.push(BufferedReply { token, parts, reader_count: 1, expires_at_ms });
         } else {
             return false;
@@ -53,11 +55,13 @@ impl LongReplies {
         now_ms: u64,
         out: &mut Vec<u8>,
     ) -> bool {
-        let Some(kept) = self.0.iter_mut().find(|kept| kept.token == *token) else { return false };
+        let Some(buffered) = self.0.iter_mut().find(|buffered| buffered.token == *token) else {
+            return false;
+        };
         let end = offset.saturating_add(length);
-        kept.parts.slices(offset..end).for_each(|block| out.extend_from_slice(block));
-        kept.reader_count -= u32::from(end >= kept.parts.len());
-        kept.expires_at_ms = now_ms + REPLY_TTL_MS;
+        buffered.parts.slices(offset..end).for_each(|block| out.extend_from_slice(block));
+        buffered.reader_count -= u32::from(end >= buffered.parts.len());
+        buffered.expires_at_ms = now_ms + REPLY_TTL_MS;
         self.expire(now_ms);
         true
     }
@@ -71,7 +75,7 @@ impl LongReplies {
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if !self.0.is_empty() {
-            self.0.retain(|kept| kept.reader_count > 0 && now_ms < kept.expires_at_ms);
+            self.0.retain(|buffered| buffered.reader_count > 0 && now_ms < buffered.expires_at_ms);
         }
     }
 }

@@ -6,8 +6,8 @@ pub(crate) mod long_replies;
 pub(crate) mod metadata;
 pub(crate) mod removals;
 pub(crate) mod reply_parts;
-pub(crate) mod scratches;
-pub(crate) mod script_notes;
+pub(crate) mod scratch_copies;
+pub(crate) mod script_activity;
 pub(crate) mod session;
 pub(crate) mod sources;
 pub(crate) mod transactions;
@@ -21,12 +21,12 @@ use sunstar_store::slots::{LogContext, Ownership, Savepoint, SlotTables};
 
 use self::long_replies::LongReplies;
 use self::removals::PendingRemovals;
-use self::scratches::ScratchCopies;
-use self::script_notes::ScriptActivity;
+use self::scratch_copies::ScratchCopies;
+use self::script_activity::ScriptActivity;
 use self::sources::ScriptSources;
-use self::waiters::PausedQueue;
-use crate::api::allowance::Budget;
+use self::waiters::PausedWaitQueue;
 use crate::api::lookups::LookupCounts;
+use crate::api::memory_budget::MemoryBudget;
 
 /// The state that calls read and change. The keys and `script_sources` are replicated; the rest is local to this replica.
 pub(crate) struct State {
@@ -37,19 +37,19 @@ pub(crate) struct State {
     pub(crate) read_script_sources: RefCell<ScriptSources>,
     /// The keyspace hits and misses since the server last collected them.
     pub(crate) lookups: Cell<LookupCounts>,
-    pub(crate) script_notes: RefCell<ScriptActivity>,
+    pub(crate) script_activity: RefCell<ScriptActivity>,
     /// The number of calls that used keys of several slots since the count was last taken. Only for statistics.
     pub(crate) multi_slot_calls: Cell<u64>,
     /// The token and reply of each waiter that the current entry has served.
     pub(crate) wakeups: Vec<(u64, Vec<u8>)>,
     /// The wait queues whose key this log entry reserved for one waiter. The others are then invited to share its
     /// transaction.
-    pub(crate) paused_wait_queues: BTreeSet<PausedQueue>,
+    pub(crate) paused_wait_queues: BTreeSet<PausedWaitQueue>,
     /// Hashes of the scripts that have exceeded a limit in the current entry.
     pub(crate) over_limit_scripts: Vec<u64>,
     /// The count of random numbers drawn by reads, so that two reads at the same log index differ.
     pub(crate) random_draw_count: Cell<u64>,
-    pub(crate) read_budget: Budget,
+    pub(crate) read_budget: MemoryBudget,
     /// The number of reads on this node that may hold unpacked streams at once, and so share `read_budget`.
     pub(crate) reads_sharing_budget: usize,
     /// The bytes that a read's reply may copy.
@@ -57,9 +57,9 @@ pub(crate) struct State {
     /// The read replies that exceed a frame, buffered until their clients fetch them.
     pub(crate) long_replies: RefCell<LongReplies>,
     /// The scratch copies of keys on which gateways' trial runs execute commands.
-    pub(crate) key_copies: RefCell<ScratchCopies>,
+    pub(crate) scratch_copies: RefCell<ScratchCopies>,
     pub(crate) pending_removals: PendingRemovals,
-    /// During a trial run at a gateway: the assumed size of the remote data, and the run's net growth of its nominal size.
+    /// In a gateway's trial run: the assumed size of the groups' data, and the net bytes that the run's writes have added.
     pub(crate) remote_size_and_growth: (u64, i64),
 }
 
@@ -75,9 +75,9 @@ impl State {
     }
 
     /// Returns an empty state with all slots, for a call to work on copies of keys.
-    pub(crate) fn new_scratch(moment: LogContext) -> Self {
+    pub(crate) fn new_scratch(context: LogContext) -> Self {
         let mut tables = SlotTables::new_scratch();
-        tables.set_log_context(moment);
+        tables.set_log_context(context);
         Self::from_tables(tables)
     }
 
@@ -87,17 +87,17 @@ impl State {
             script_sources: ScriptSources::default(),
             read_script_sources: RefCell::default(),
             lookups: Cell::default(),
-            script_notes: RefCell::default(),
+            script_activity: RefCell::default(),
             multi_slot_calls: Cell::default(),
             wakeups: Vec::new(),
             paused_wait_queues: BTreeSet::new(),
             over_limit_scripts: Vec::new(),
             random_draw_count: Cell::default(),
-            read_budget: Budget::UNLIMITED,
+            read_budget: MemoryBudget::UNLIMITED,
             reads_sharing_budget: 1,
             read_reply_bytes_max: u64::MAX,
             long_replies: RefCell::default(),
-            key_copies: RefCell::default(),
+            scratch_copies: RefCell::default(),
             pending_removals: PendingRemovals::default(),
             remote_size_and_growth: (0, 0),
         }
@@ -111,7 +111,7 @@ impl State {
 
     /// Returns the size of the data that a call can access, as counted by [`SlotTables::v3_memory_bytes`].
     #[inline]
-    pub(crate) const fn nominal_bytes(&self) -> i64 {
+    pub(crate) const fn v3_data_bytes(&self) -> i64 {
         self.tables.v3_memory_bytes() + self.remote_size_and_growth.1
     }
 

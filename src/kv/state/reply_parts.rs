@@ -88,9 +88,10 @@ impl ReplyParts {
             self.parts.partition_point(|(start, _)| *start <= range.start).saturating_sub(1);
         let parts = self.parts[first..].iter().take_while(move |(start, _)| *start < range.end);
         parts.flat_map(move |(start, part)| {
-            let (text, own) = part.text();
-            let place = |at: usize| own.start + at.saturating_sub(*start).min(own.len());
-            text.blocks(place(range.start)..place(range.end))
+            let (text, part_range) = part.text();
+            let to_offset =
+                |at: usize| part_range.start + at.saturating_sub(*start).min(part_range.len());
+            text.blocks(to_offset(range.start)..to_offset(range.end))
         })
     }
 

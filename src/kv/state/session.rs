@@ -22,23 +22,23 @@ pub const SESSION_IDLE_MAX: Micros = Micros::from_secs(3_600);
 /// About how many bytes a session takes besides its results.
 const SESSION_OVERHEAD: u64 = 128;
 
-/// The bytes that each sequence in the window takes.
-const RESULT_BYTES: u64 = size_of::<Option<SavedResult>>() as u64;
+/// The memory accounted for each sequence number in a session's window, in bytes.
+const RESULT_BYTES: u64 = size_of::<Option<CachedResult>>() as u64;
 
 const _: () = assert!(RESULT_BYTES == 24, "a result is three words");
 
 /// The result of a command's first and only execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SavedResult {
-    /// The result's [`Answer::number`].
+pub(crate) struct CachedResult {
+    /// The command's numeric result, as in [`Answer::number`].
     pub(crate) number: i64,
-    /// The entry in which the command was executed.
+    /// The index of the log entry in which the command was executed.
     pub(crate) index: Index,
     pub(crate) position: u32,
     pub(crate) status: Status,
 }
 
-impl SavedResult {
+impl CachedResult {
     /// Builds the command's answer. `duplicate` is whether the command is a retry of one already executed.
     pub(crate) const fn answer(self, duplicate: bool) -> Answer {
         let logged_at = Position { index: self.index, position: self.position };
@@ -46,10 +46,10 @@ impl SavedResult {
     }
 }
 
-pub(crate) enum Lookup {
+pub(crate) enum SequenceState {
     /// The sequence has not been executed yet.
     New,
-    Executed(SavedResult),
+    Executed(CachedResult),
     /// The sequence number is below the session's window, so its result was discarded.
     Forgotten,
     WindowExceeded,
@@ -61,13 +61,13 @@ pub(crate) struct Session {
     id: SessionId,
     /// The gateway that has opened the session, if one has; never changes.
     owner: Option<SessionOwner>,
-    /// Log time of the last batch. Never decreases.
+    /// The log time of the session's last batch of commands. Never decreases.
     last_use: WallTime,
     /// The start of the window: results of lower sequence numbers are discarded. At least 1; only the client advances it.
     window_start: Sequence,
     /// The results by offset from `window_start`; `None` if not executed. The last is never `None`, and the length is
     /// at most `SESSION_WINDOW_MAX`.
-    results: VecDeque<Option<SavedResult>>,
+    results: VecDeque<Option<CachedResult>>,
     /// The sum of the hashes of `results` and `replies`.
     results_hash: u64,
     /// The replies of the calls among `results`, by ascending sequence.
@@ -90,7 +90,7 @@ impl Session {
         self.owner
     }
 
-    /// Log time of the last batch.
+    /// Returns the log time of the session's last batch of commands.
     pub(crate) const fn last_use(&self) -> WallTime {
         self.last_use
     }
@@ -106,29 +106,29 @@ impl Session {
     }
 
     /// Returns the first cached result at or after `position` in the window, with its position and sequence number.
-    pub(crate) fn result_from(&self, position: usize) -> Option<(usize, Sequence, SavedResult)> {
+    pub(crate) fn result_from(&self, position: usize) -> Option<(usize, Sequence, CachedResult)> {
         let mut rest = self.results.iter().enumerate().skip(position);
         let (position, result) = rest.find_map(|(at, result)| Some((at, (*result)?)))?;
         Some((position, Sequence(self.window_start.0 + position as u64), result))
     }
 
-    /// Returns the remembered reply of the call with this sequence.
+    /// Returns the cached reply of the call with this sequence number.
     pub(crate) fn reply(&self, sequence: Sequence) -> Option<&ReplyBytes> {
-        let at = self.replies.binary_search_by_key(&sequence, |&(its, _)| its).ok()?;
+        let at = self.replies.binary_search_by_key(&sequence, |&(cached, _)| cached).ok()?;
         Some(&self.replies[at].1)
     }
 
-    /// Returns about how many bytes the remembered replies take.
+    /// Returns the approximate size of the cached replies, in bytes.
     pub(crate) const fn replies_bytes(&self) -> u64 {
         self.replies_bytes
     }
 
-    /// Returns about how many bytes the remembered results and replies take.
+    /// Returns the approximate size of the cached results and replies, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.window_len() as u64 * RESULT_BYTES + self.replies_bytes
     }
 
-    /// Remembers the reply of a call whose result is remembered already.
+    /// Caches the reply of a call whose result is already cached.
     ///
     /// # Panics
     /// If there is a reply already.
@@ -140,22 +140,22 @@ impl Session {
         if self.replies.back().is_none_or(|&(last, _)| last < sequence) {
             return self.replies.push_back((sequence, reply));
         }
-        let found = self.replies.binary_search_by_key(&sequence, |&(its, _)| its);
+        let found = self.replies.binary_search_by_key(&sequence, |&(cached, _)| cached);
         self.replies.insert(found.expect_err("a sequence has one reply"), (sequence, reply));
     }
 
     /// Looks up whether `sequence` is new, already executed, or outside the window.
     #[inline]
-    pub(crate) fn look_up(&self, sequence: Sequence) -> Lookup {
+    pub(crate) fn look_up(&self, sequence: Sequence) -> SequenceState {
         let Some(offset) = sequence.0.checked_sub(self.window_start.0) else {
-            return Lookup::Forgotten;
+            return SequenceState::Forgotten;
         };
         if offset >= SESSION_WINDOW_MAX {
-            return Lookup::WindowExceeded;
+            return SequenceState::WindowExceeded;
         }
         match usize::try_from(offset).ok().and_then(|offset| self.results.get(offset)) {
-            Some(Some(result)) => Lookup::Executed(*result),
-            _ => Lookup::New,
+            Some(Some(result)) => SequenceState::Executed(*result),
+            _ => SequenceState::New,
         }
     }
 
@@ -164,7 +164,7 @@ impl Session {
     /// # Panics
     /// If the sequence number is not new, which means a second execution.
     #[inline]
-    pub(crate) fn cache_result(&mut self, sequence: Sequence, result: SavedResult) -> usize {
+    pub(crate) fn cache_result(&mut self, sequence: Sequence, result: CachedResult) -> usize {
         let before = self.results.len();
         let offset =
             sequence.0.checked_sub(self.window_start.0).filter(|&at| at < SESSION_WINDOW_MAX);
@@ -235,7 +235,7 @@ impl Session {
     }
 
     #[inline]
-    fn result_hash(&self, sequence: Sequence, result: &SavedResult) -> u64 {
+    fn result_hash(&self, sequence: Sequence, result: &CachedResult) -> u64 {
         let kind = u64::from(result.position) << 8 | u64::from(result.status.code());
         let number = result.number.cast_unsigned();
         content_hash::of_words(self.id.0, &[sequence.0, result.index.0, kind, number])
@@ -246,7 +246,7 @@ impl Session {
     }
 }
 
-/// Returns about how many bytes a remembered reply takes.
+/// Returns the approximate memory use of one cached reply, in bytes.
 const fn reply_cost(reply: &[u8]) -> u64 {
     reply.len() as u64 + 64
 }
@@ -260,7 +260,7 @@ pub struct SessionView {
     pub last_use: WallTime,
     /// The lowest sequence number whose result the session still caches.
     pub lowest_sequence: Sequence,
-    /// How many results the session remembers.
+    /// The number of command results that the session has cached.
     pub result_count: u64,
 }
 
@@ -282,7 +282,7 @@ impl SessionTotals {
         &mut self,
         session: &mut Session,
         sequence: Sequence,
-        result: SavedResult,
+        result: CachedResult,
     ) {
         let before = session.results_hash;
         self.window_len += session.cache_result(sequence, result) as u64;
@@ -326,7 +326,8 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Opens a session, whose id is higher than any before it. The sessions of earlier runs of its `owner` are closed first.
+    /// Opens a session, whose id is higher than any before it. First closes the sessions that `owner` had before it
+    /// restarted.
     ///
     /// # Errors
     /// [`SessionError::Full`] if there are `SESSIONS_MAX`, none of them idle.

@@ -15,8 +15,8 @@ pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {
 /// Returns whether the lease of a transaction that is prepared in this slot has ended, so that its coordinator may be gone.
 pub(crate) fn is_lease_expired(tables: &SlotTables, slot: Slot, record: &Entry) -> bool {
     let head = record.text().and_then(|text| text.blocks(0..text.len()).next());
-    let until = head.and_then(|head| take_word(&mut head.get(Transaction::BYTES..)?));
-    until.is_none_or(|until| until <= tables.now_ms(slot))
+    let lease_end = head.and_then(|head| take_word(&mut head.get(Transaction::BYTES..)?));
+    lease_end.is_none_or(|lease_end| lease_end <= tables.now_ms(slot))
 }
 
 /// Returns the prepared transactions and decisions in the slots that the group owns.

@@ -47,7 +47,7 @@ const HAS_JOIN_INFO: u64 = 1 << 62;
 
 /// A wait queue that is paused because its key is reserved for its first waiter.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PausedQueue {
+pub(crate) struct PausedWaitQueue {
     pub(crate) queue_id: u64,
     pub(crate) database: u8,
     pub(crate) key: Vec<u8>,
@@ -76,19 +76,20 @@ impl Waiter {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let [lines, positions, call] =
+        let [queues, positions, call] =
             [self.queues.len(), self.stream_ids.len(), self.call.len()].map(|count| count as u64);
-        let seat = (!self.join_info.is_empty()).then_some(self.join_info.len() as u64);
-        let call =
-            call | self.origin.map_or(0, |_| HAS_POP_ORIGIN) | seat.map_or(0, |_| HAS_JOIN_INFO);
-        let head = [self.deadline, self.lease_end, self.leader_term, lines, positions, call];
+        let join_len = (!self.join_info.is_empty()).then_some(self.join_info.len() as u64);
+        let call = call
+            | self.origin.map_or(0, |_| HAS_POP_ORIGIN)
+            | join_len.map_or(0, |_| HAS_JOIN_INFO);
+        let head = [self.deadline, self.lease_end, self.leader_term, queues, positions, call];
         let source = self
             .origin
             .map(|PopOrigin { queue_id, expiry, order: [a, b, c] }| [queue_id, expiry, a, b, c]);
         let words = head.iter().chain(source.iter().flatten()).chain(&self.queues);
         let words = words.flat_map(|word| word.to_le_bytes());
         let words = words.chain(self.stream_ids.iter().flat_map(|id| id.to_bytes()));
-        let words = words.chain(seat.into_iter().flat_map(u64::to_le_bytes));
+        let words = words.chain(join_len.into_iter().flat_map(u64::to_le_bytes));
         [&words.collect::<Vec<_>>()[..], &self.join_info, &self.call, &self.reply].concat()
     }
 

@@ -16,9 +16,9 @@ pub(super) struct PendingRequest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
-    /// `AUTH`, first on each connection.
+    /// An `AUTH` command, which is sent first on each connection.
     Login,
-    /// `PING`, or `CLUSTER SLOTS` in cluster mode.
+    /// A readiness probe: `PING`, or `CLUSTER SLOTS` in cluster mode.
     Probe,
     Command {
         ticket: u64,
@@ -85,11 +85,11 @@ impl Link {
     }
 
     /// Encodes a command and queues it for sending.
-    pub(super) fn enqueue(&mut self, awaited: PendingRequest, arguments: &[&[u8]]) {
+    pub(super) fn enqueue(&mut self, pending: PendingRequest, arguments: &[&[u8]]) {
         let requests = self.send_buffer.append_buffer();
         let before = requests.len();
         write_request(arguments, requests);
-        self.pending_requests.push_back((awaited, requests.len() - before));
+        self.pending_requests.push_back((pending, requests.len() - before));
     }
 
     pub(super) fn enqueue_retry(&mut self, retry: &QueuedRetry) {
@@ -108,7 +108,7 @@ impl Link {
 
     /// Returns the deadline of the oldest unanswered request, behind which all later ones wait.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.pending_requests.front().map(|(awaited, _)| awaited.deadline)
+        self.pending_requests.front().map(|(pending, _)| pending.deadline)
     }
 
     pub(super) fn receive(&mut self, bytes: &[u8]) {
@@ -124,8 +124,9 @@ impl Link {
             Err(ReadError::Incomplete) => return Ok(None),
             reply => reply?.len(),
         };
-        let asked = self.pending_requests.pop_front_if(|(_, request)| *request <= self.sent_bytes);
-        let (pending_request, request) = asked.ok_or(ReadError::Malformed(0))?;
+        let pending =
+            self.pending_requests.pop_front_if(|(_, request)| *request <= self.sent_bytes);
+        let (pending_request, request) = pending.ok_or(ReadError::Malformed(0))?;
         self.sent_bytes -= request;
         let request_range = self.send_buffer.take(request);
         let bytes = self.receive_buffer.take(length);
@@ -182,9 +183,9 @@ impl ByteQueue {
 
     /// Consumes `count` bytes and returns their range, which is valid until the next append.
     const fn take(&mut self, count: usize) -> Range<usize> {
-        let began = self.consumed;
+        let start = self.consumed;
         self.consumed += count;
-        began..self.consumed
+        start..self.consumed
     }
 }
 
@@ -201,16 +202,16 @@ mod tests {
     fn replies_match_requests_for_any_fragmentation() {
         let mut link = Link::new("a:1".to_owned());
         let mut random = fastrand::Rng::with_seed(3);
-        let (mut asked, mut answered) = (0, 0);
+        let (mut enqueued, mut answered) = (0, 0);
         let mut replies = Vec::new();
         while answered < 20_000 {
             for _ in 0..random.u64(0..40) {
-                link.enqueue(pending_write(asked), &[b"SET", asked.to_string().as_bytes()]);
-                asked += 1;
+                link.enqueue(pending_write(enqueued), &[b"SET", enqueued.to_string().as_bytes()]);
+                enqueued += 1;
             }
             let sent = link.unsent().len();
             link.consume(sent);
-            for number in answered..asked {
+            for number in answered..enqueued {
                 replies.extend_from_slice(format!("*2\r\n:{number}\r\n$1\r\n\n\r\n").as_bytes());
             }
             while !replies.is_empty() {
@@ -236,8 +237,8 @@ mod tests {
     fn reset_reports_which_requests_were_sent() {
         let mut link = Link::new("a:1".to_owned());
         (0..3).for_each(|ticket| link.enqueue(pending_write(ticket), &[b"SET"]));
-        let one = link.unsent().len() / 3;
-        link.consume(one + 1);
+        let request_len = link.unsent().len() / 3;
+        link.consume(request_len + 1);
         let lost = link.reset();
         assert_eq!(lost.iter().map(|(_, sent)| *sent).collect::<Vec<_>>(), [true, true, false]);
         assert!(lost.iter().all(|(retry, _)| retry.request == b"*1\r\n$3\r\nSET\r\n"));

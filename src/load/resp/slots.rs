@@ -12,7 +12,7 @@ pub(crate) struct SlotRange {
     pub(crate) address: String,
 }
 
-/// Parses a reply to `CLUSTER SLOTS`, keeping each range's primary. `asked` is the replying server's address.
+/// Parses a reply to `CLUSTER SLOTS`, keeping each range's primary. `responder` is the replying server's address.
 ///
 /// # Errors
 /// If the reply is malformed.
@@ -31,8 +31,8 @@ pub(crate) fn parse_slots(reply: &[u8], asked: &str) -> Result<Vec<SlotRange>, R
         };
         let port = read_integer(reader)?;
         let rest = server.checked_sub(2).zip(parts.checked_sub(3));
-        let (of_server, others) = rest.ok_or(reader.malformed())?;
-        for _ in 0..of_server + others {
+        let (server_fields, others) = rest.ok_or(reader.malformed())?;
+        for _ in 0..server_fields + others {
             reader.value()?;
         }
         runs.push(SlotRange { first, last, address: address_of(&host, &port.to_string(), asked) });
@@ -40,17 +40,17 @@ pub(crate) fn parse_slots(reply: &[u8], asked: &str) -> Result<Vec<SlotRange>, R
     Ok(runs)
 }
 
-/// Parses `MOVED slot host:port`. `asked` is the replying server's address.
-pub(crate) fn read_moved(error: &[u8], asked: &str) -> Option<(Slot, String)> {
+/// Parses `MOVED slot host:port`. `responder` is the replying server's address.
+pub(crate) fn read_moved(error: &[u8], responder: &str) -> Option<(Slot, String)> {
     let error = std::str::from_utf8(error).ok()?;
     let (slot, address) = error.strip_prefix("MOVED ")?.split_once(' ')?;
     let (host, port) = address.rsplit_once(':')?;
-    Some((Slot::new(slot.parse().ok()?)?, address_of(host, port, asked)))
+    Some((Slot::new(slot.parse().ok()?)?, address_of(host, port, responder)))
 }
 
-/// Joins `host` and `port`. An empty or unknown host means the host of the server at `asked`.
-fn address_of(host: &str, port: &str, asked: &str) -> String {
-    let own = || asked.rsplit_once(':').map_or(asked, |(host, _)| host);
+/// Joins `host` and `port`. An empty or unknown host means the host of the server at `responder`.
+fn address_of(host: &str, port: &str, responder: &str) -> String {
+    let own = || responder.rsplit_once(':').map_or(responder, |(host, _)| host);
     match host {
         "" | "?" => format!("{}:{port}", own()),
         host if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),

@@ -1,5 +1,5 @@
-//! The memory of one Lua state. Small blocks that a run frees go to the next run, while they are still in the processor's
-//! caches. Each block comes from the global allocator by itself, so a list that is full can give any block back.
+//! The allocator of one Lua state. Freed small blocks are reused by the next script run, while they are still in the
+//! CPU cache. Each block is a separate global allocation, so a full free list can release any block.
 
 use std::alloc::{self, Layout};
 use std::ffi::c_void;
@@ -117,11 +117,11 @@ impl Allocator {
 impl Drop for Allocator {
     fn drop(&mut self) {
         self.list_bytes_max = 0;
-        for grains in 1..self.free_lists.len() {
-            while !self.free_lists[grains].first.is_null() {
-                let block = self.allocate(grains * SIZE_GRANULARITY);
+        for size_class in 1..self.free_lists.len() {
+            while !self.free_lists[size_class].first.is_null() {
+                let block = self.allocate(size_class * SIZE_GRANULARITY);
                 // SAFETY: allocated just now, with this size.
-                unsafe { self.free(block, grains * SIZE_GRANULARITY) };
+                unsafe { self.free(block, size_class * SIZE_GRANULARITY) };
             }
         }
     }

@@ -24,11 +24,11 @@ pub(crate) struct NativeResult {
     /// The work and memory that the function has used and that are not charged yet.
     pub(crate) work_used: usize,
     pub(crate) memory_used: usize,
-    pub(crate) status: Status,
+    pub(crate) status: NativeStatus,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Status {
+pub(crate) enum NativeStatus {
     /// The function succeeded and pushed the given number of results.
     Returned(ResultCount),
     /// The function failed with a message, to which the caller's source position is added.
@@ -93,19 +93,19 @@ unsafe extern "C" fn native(
             c_int::try_from(count).expect("a native has some thousand values at most")
         };
         let (results, status) = match status {
-            Status::Returned(ResultCount(count)) => (small(count), 0),
-            Status::Message => (1, -1),
-            Status::Thrown => (1, -2),
-            Status::Argument(index) => (1, small(index + 1)),
+            NativeStatus::Returned(ResultCount(count)) => (small(count), 0),
+            NativeStatus::Message => (1, -1),
+            NativeStatus::Thrown => (1, -2),
+            NativeStatus::Argument(index) => (1, small(index + 1)),
         };
         ffi::NativeCallResult { work, memory, results, status }
     }));
-    let conclusion = result.unwrap_or_else(|panic| {
+    let outcome = result.unwrap_or_else(|panic| {
         dispatcher.caught_panic = Some(panic);
         ffi::NativeCallResult { work: 0, memory: 0, results: 0, status: -3 }
     });
     // SAFETY: `out` points to a local variable of `call_native`.
-    unsafe { out.write(conclusion) }
+    unsafe { out.write(outcome) }
 }
 
 extern "C" fn charge(work: u64) -> c_int {

@@ -7,7 +7,7 @@ use std::ffi::{c_char, c_int, c_void};
 #[repr(C)]
 pub(super) struct Thread([u8; 0]);
 
-/// A table, a function or a coroutine.
+/// An opaque Lua heap object: a table, a function or a coroutine.
 #[repr(C)]
 pub(super) struct Object([u8; 0]);
 
@@ -100,7 +100,7 @@ pub(crate) struct MeterReading {
 
 type Allocate = unsafe extern "C" fn(*mut c_void, *mut u8, usize, usize) -> *mut u8;
 
-// The functions that are `safe` touch only the thread's meter.
+// The functions declared `safe` access only the thread-local work meter.
 unsafe extern "C" {
     // Defined in `vm/sandbox.c`.
     pub(super) fn sandbox_compile(

@@ -113,9 +113,9 @@ impl<'v> Heap<'v> {
         Root(unsafe { ffi::sandbox_keep(self.0, value.tagged()) })
     }
 
-    pub(crate) fn rooted_value(self, place: Root) -> Value<'v> {
+    pub(crate) fn rooted_value(self, root: Root) -> Value<'v> {
         // SAFETY: the thread is alive. A released root holds nil or a later value.
-        unsafe { Value::read(ffi::sandbox_kept(self.0, place.0)) }
+        unsafe { Value::read(ffi::sandbox_kept(self.0, root.0)) }
     }
 
     pub(crate) fn last_root(self) -> Root {

@@ -16,7 +16,7 @@ pub(crate) fn charge_script(work: usize, memory: usize) -> Result<(), ExitStatus
     }
 }
 
-/// Charges one step of a lookup, at once and without looking at the limit.
+/// Charges the running script for one table lookup step immediately, without checking its work limit.
 pub(crate) fn charge_lookup() {
     ffi::sandbox_charge_lookup();
 }

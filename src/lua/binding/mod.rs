@@ -24,7 +24,7 @@ use std::ffi::{CStr, c_int};
 use std::mem::MaybeUninit;
 
 use allocator::Allocator;
-pub(crate) use callbacks::{NativeFunctions, NativeResult, ResultCount, Status};
+pub(crate) use callbacks::{NativeFunctions, NativeResult, NativeStatus, ResultCount};
 pub(crate) use heap::{Heap, Root};
 pub(crate) use value::{LuaString, Table, Value};
 
@@ -41,7 +41,7 @@ pub(crate) struct State {
 
 /// The limits and metering rules of one script run.
 #[derive(Clone, Copy)]
-pub(crate) struct Budget {
+pub(crate) struct ScriptBudget {
     pub(crate) instructions: usize,
     pub(crate) memory: usize,
     pub(crate) meters_all_bytes: bool,
@@ -55,7 +55,7 @@ pub(crate) enum ExitStatus {
     OutOfMemory,
 }
 
-pub(crate) struct Outcome<'v> {
+pub(crate) struct RunOutcome<'v> {
     pub(crate) heap: Heap<'v>,
     pub(crate) exit_status: ExitStatus,
     /// The script's return value or error.
@@ -83,28 +83,33 @@ impl State {
         unsafe { Heap::new(self.main) }
     }
 
-    pub(crate) fn compile(&mut self, terms: Budget, source: &[u8], name: &CStr) -> Outcome<'_> {
-        let (terms, bytes, name) = (terms.into(), source.as_ptr(), name.as_ptr());
+    pub(crate) fn compile(
+        &mut self,
+        budget: ScriptBudget,
+        source: &[u8],
+        name: &CStr,
+    ) -> RunOutcome<'_> {
+        let (budget, bytes, name) = (budget.into(), source.as_ptr(), name.as_ptr());
         // SAFETY: source and name outlive the call, which is protected.
         self.call_metered(|main, out| unsafe {
-            ffi::sandbox_compile(main, &terms, bytes, source.len(), name, out);
+            ffi::sandbox_compile(main, &budget, bytes, source.len(), name, out);
         })
     }
 
     /// Runs a script, with its `KEYS` and `ARGV` set in the read-only `globals`.
     pub(crate) fn eval(
         &mut self,
-        terms: Budget,
+        budget: ScriptBudget,
         natives: &mut dyn NativeFunctions,
         chunk: Root,
         globals: Root,
         input: KeysAndArgs,
-    ) -> Outcome<'_> {
-        let (terms, input) = (terms.into(), input.map(|it| it.0));
+    ) -> RunOutcome<'_> {
+        let (budget, input) = (budget.into(), input.map(|it| it.0));
         self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
             callbacks::with_natives(natives, |natives| unsafe {
-                ffi::sandbox_eval(main, &terms, natives, chunk.0, globals.0, &input, out);
+                ffi::sandbox_eval(main, &budget, natives, chunk.0, globals.0, &input, out);
             });
         })
     }
@@ -112,16 +117,16 @@ impl State {
     /// Runs a library's top level. Its code is bound to `proxy`, whose metatable forwards to `globals`.
     pub(crate) fn load(
         &mut self,
-        terms: Budget,
+        budget: ScriptBudget,
         natives: &mut dyn NativeFunctions,
         chunk: Root,
         globals: Root,
         proxy: Root,
-    ) -> Outcome<'_> {
+    ) -> RunOutcome<'_> {
         self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
             callbacks::with_natives(natives, |natives| unsafe {
-                ffi::sandbox_load(main, &terms.into(), natives, chunk.0, proxy.0, globals.0, out);
+                ffi::sandbox_load(main, &budget.into(), natives, chunk.0, proxy.0, globals.0, out);
             });
         })
     }
@@ -133,7 +138,7 @@ impl State {
         function: Root,
         globals: Root,
         input: KeysAndArgs,
-    ) -> Outcome<'_> {
+    ) -> RunOutcome<'_> {
         self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
             callbacks::with_natives(natives, |natives| unsafe {
@@ -152,14 +157,14 @@ impl State {
     fn call_metered(
         &mut self,
         call: impl FnOnce(*mut ffi::Thread, *mut ffi::Outcome),
-    ) -> Outcome<'_> {
+    ) -> RunOutcome<'_> {
         let mut outcome = MaybeUninit::uninit();
         call(self.main, outcome.as_mut_ptr());
         // SAFETY: each metered call writes its outcome, whose objects stay until the state is borrowed mutably again.
         unsafe {
             let ffi::Outcome { value, position, ending } = outcome.assume_init();
             let position = (!position.is_null()).then(|| LuaString::new(position));
-            Outcome {
+            RunOutcome {
                 heap: self.heap(),
                 exit_status: ExitStatus::from_code(ending),
                 value: Value::read(value),
@@ -216,8 +221,8 @@ impl Drop for State {
     }
 }
 
-impl From<Budget> for ffi::RunLimits {
-    fn from(Budget { instructions, memory, meters_all_bytes }: Budget) -> Self {
+impl From<ScriptBudget> for ffi::RunLimits {
+    fn from(ScriptBudget { instructions, memory, meters_all_bytes }: ScriptBudget) -> Self {
         Self {
             work: number::to_i64(number::count_to_f64(instructions)),
             memory,

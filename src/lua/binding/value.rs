@@ -1,4 +1,4 @@
-//! Lua's values. Those that are objects borrow their state for `'v`, during which it collects nothing.
+//! Lua values. Heap objects borrow their Lua state for `'v`, during which no garbage is collected.
 
 use std::marker::PhantomData;
 use std::ptr::null_mut;
@@ -74,8 +74,8 @@ impl Value<'_> {
         let object = |tag, object| TValue { content: Content { object }, tag };
         match self {
             Self::Nil => object(tag::TYPE_NIL, null_mut()),
-            Self::Boolean(truth) => {
-                TValue { content: Content { truth: truth.into() }, tag: tag::TYPE_BOOLEAN }
+            Self::Boolean(flag) => {
+                TValue { content: Content { truth: flag.into() }, tag: tag::TYPE_BOOLEAN }
             }
             Self::Null => object(tag::TYPE_LIGHT_USERDATA, null_mut()),
             Self::Number(number) => TValue { content: Content { number }, tag: tag::TYPE_NUMBER },

@@ -1,4 +1,4 @@
-//! `cmsgpack`. As in Redis, it knows neither the binary nor the extension types.
+//! The `cmsgpack` library. As in Redis, it supports neither the binary nor the extension types.
 
 use super::{FunctionTable, LibraryState};
 use crate::binding::{Table, Value};
@@ -34,7 +34,7 @@ impl<'a> Packer<'a> {
         self.meter.charge(10, 9)?;
         match value {
             Value::Number(number) => self.pack_number(number),
-            Value::Boolean(truth) => self.out.push(0xc2 + u8::from(truth)),
+            Value::Boolean(flag) => self.out.push(0xc2 + u8::from(flag)),
             Value::String(text) => {
                 let text = text.bytes();
                 match u8::try_from(text.len()) {

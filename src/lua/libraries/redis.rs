@@ -206,9 +206,9 @@ fn sha1(_: &mut LibraryState, args: Arguments) -> Result {
     let mut digest = sha1_smol::Sha1::new();
     // The hashing is already charged, but it must still yield to other work.
     meter::allow_pauses(|| {
-        for piece in bytes.chunks(64 << 10) {
-            sunstar_meter::tick(piece.len() as u64);
-            digest.update(piece);
+        for chunk in bytes.chunks(64 << 10) {
+            sunstar_meter::tick(chunk.len() as u64);
+            digest.update(chunk);
         }
     });
     Ok(args.set_result(args.meter.new_string(digest.digest().to_string())?))

@@ -1,4 +1,4 @@
-//! `redis.register_function`.
+//! Implements `redis.register_function`, by which a library declares its functions.
 
 use std::collections::BTreeMap;
 

@@ -24,20 +24,20 @@ fn format(_: &mut LibraryState, args: Arguments) -> Result {
         index += 1;
         check_argument(index < args.values.len(), index, "no value")?;
         args.meter.charge(40, 0)?;
-        args.meter.append(&mut out, &Directive::parse(&mut rest)?.apply(args, index)?)?;
+        args.meter.append(&mut out, &FormatSpec::parse(&mut rest)?.apply(args, index)?)?;
     }
     Ok(args.set_result(args.meter.new_string(out)?))
 }
 
 /// A `%` conversion specification of `string.format`.
-struct Directive<'a> {
+struct FormatSpec<'a> {
     flags: &'a [u8],
     width: usize,
     precision: Option<usize>,
     conversion: u8,
 }
 
-impl<'a> Directive<'a> {
+impl<'a> FormatSpec<'a> {
     fn parse(rest: &mut &'a [u8]) -> Result<Self> {
         let flags;
         (flags, *rest) =

@@ -81,7 +81,7 @@ fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
     let (fields, data, start) = (parse_format(args)?, args.string_at(1)?, args.int_or(2, 1)?);
     check_argument(start != 0, 2, "offset must be 1 or greater")?;
     let mut offset = start.cast_unsigned() as usize - 1;
-    let too_short = || Error::Argument(1, "data string too short".into());
+    let too_short = || Error::BadArgument(1, "data string too short".into());
     let mut values = Vec::new();
     for field in fields {
         offset += field.padding(offset);
@@ -166,7 +166,7 @@ fn field_size(letter: u8, rest: &mut &[u8]) -> Result<usize> {
                     .into())
             }
         },
-        _ => Err(Error::Argument(0, format!("invalid format option '{}'", char::from(letter)))),
+        _ => Err(Error::BadArgument(0, format!("invalid format option '{}'", char::from(letter)))),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs the exploit inputs of `vm/ADVISORIES.md` in the interpreters of every cluster version.
 
-use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape_reply};
+use super::{Case, DEFAULT_LIMITS, Interpreter, Limits, MockHost, escape_reply};
 
 /// Each case's CVE number, its script, and a substring of the expected reply.
 const CVE_CASES: &[(&str, &str, &str)] = &[
@@ -42,7 +42,7 @@ const CVE_CASES: &[(&str, &str, &str)] = &[
 ];
 
 fn run_script(source: &str, collects_garbage: bool) -> String {
-    let mut interpreter = Interpreter::new(Limits { collects_garbage, ..LIMITS });
+    let mut interpreter = Interpreter::new(Limits { collects_garbage, ..DEFAULT_LIMITS });
     escape_reply(&Case::script(source).run(&mut interpreter, &mut MockHost::default()))
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use expect_test::expect_file;
 
-use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape_reply};
+use super::{Case, DEFAULT_LIMITS, Interpreter, Limits, MockHost, escape_reply};
 use crate::{Host, LimitIncrease};
 
 /// A mock host that also returns any reply that the script dictates (`RAW`), and raises its limits (`CREDIT`).
@@ -17,7 +17,7 @@ struct ScriptableHost {
 
 impl Host for ScriptableHost {
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64 {
-        let told: &[u8] = match args[0] {
+        let response: &[u8] = match args[0] {
             b"RAW" => args[1],
             b"CREDIT" => {
                 self.credit = Some(LimitIncrease { work: 3_000, memory: 20_000 });
@@ -27,7 +27,7 @@ impl Host for ScriptableHost {
             _ => return self.fixture.call(args, reply),
         };
         self.fixture.calls.push(args.join(&b' '));
-        reply.extend(told);
+        reply.extend(response);
         7
     }
 
@@ -70,16 +70,16 @@ fn call_forms(source: &str) -> [Case; 2] {
 /// figure is followed by a digest of the observable behaviour as script and as function, also under tight limits.
 #[test]
 fn replies_and_charges_match_released_versions() {
-    let fourth = Limits { collects_garbage: true, ..LIMITS };
+    let fourth = Limits { collects_garbage: true, ..DEFAULT_LIMITS };
     let fifth = Limits { has_os_clock: true, ..fourth };
     let tight =
         [(700, 1 << 20), (2_500, 1 << 20), (20_000, 1 << 20), (1 << 20, 3_000), (1 << 20, 40_000)];
-    let mut columns = Vec::from([LIMITS, fourth, fifth].map(|rules| {
+    let mut columns = Vec::from([DEFAULT_LIMITS, fourth, fifth].map(|rules| {
         let tight = tight.map(|(load_work, memory_max)| Limits { load_work, memory_max, ..rules });
         [rules].into_iter().chain(tight).map(|it| (Interpreter::new(it), it)).collect::<Vec<_>>()
     }));
-    let patient = Limits { load_work: 1 << 40, ..fifth };
-    columns.push(vec![(Interpreter::new(patient), patient)]);
+    let generous = Limits { load_work: 1 << 40, ..fifth };
+    columns.push(vec![(Interpreter::new(generous), generous)]);
     columns[3][0].0.enable_gc_stress();
 
     let mut table = String::new();

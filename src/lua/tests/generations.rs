@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use super::{
-    Case, Interpreter, Invocation, LIMITS, Limits, MockHost, Source, escape_reply, invocation,
-    to_reply,
+    Case, DEFAULT_LIMITS, Interpreter, Invocation, Limits, MockHost, Source, escape_reply,
+    invocation, to_reply,
 };
 
 const NEWEST_VERSION_LIMITS: Limits =
-    Limits { collects_garbage: true, has_os_clock: true, ..LIMITS };
+    Limits { collects_garbage: true, has_os_clock: true, ..DEFAULT_LIMITS };
 
 /// Scripts that leave reference cycles, or objects that Lua tracks in separate lists.
 const CYCLIC_SCRIPTS: &[&str] = &[
@@ -33,7 +33,9 @@ fn run_case(case: &Case, interpreter: &mut Interpreter) -> String {
 #[test]
 fn all_objects_of_a_run_are_freed_when_it_ends() {
     // The stress interpreter overwrites freed memory, and with these limits does not collect while a script runs.
-    for mut interpreter in [Interpreter::new(NEWEST_VERSION_LIMITS), stress_interpreter(LIMITS)] {
+    for mut interpreter in
+        [Interpreter::new(NEWEST_VERSION_LIMITS), stress_interpreter(DEFAULT_LIMITS)]
+    {
         for source in CYCLIC_SCRIPTS {
             let library = format!(
                 "#!lua name=a\nredis.register_function('f', function(KEYS, ARGV) {source} end)"

@@ -1,22 +1,22 @@
 //! Tests that scripts match Redis, run identically on all replicas, and obey their limits.
 
 mod advisories;
-mod anchors;
 mod corpus;
+mod costs;
 mod garbage;
+mod gc_stress;
 mod generations;
 mod limits;
-mod prices;
 mod replicas;
 
 use sunstar_base::resp::{Protocol, Writer, convert};
 
-use crate::interpreter::{Interpreter, LIMITS, Limits};
+use crate::interpreter::{DEFAULT_LIMITS, Interpreter, Limits};
 use crate::{Host, Invocation, OverLimit, Source};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
 const SMALL_LIMITS: Limits =
-    Limits { load_work: 500_000, compile_work: 500_000, memory_max: 2 << 20, ..LIMITS };
+    Limits { load_work: 500_000, compile_work: 500_000, memory_max: 2 << 20, ..DEFAULT_LIMITS };
 
 /// Small limits with garbage collection, as from cluster version 4, and enough work for several collections.
 const GC_LIMITS: Limits = Limits { load_work: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
@@ -74,7 +74,7 @@ fn invocation(source: &str) -> Invocation<'_> {
         args: &[b"one", b"2"],
         seed: 7,
         reply_bytes_max: 1 << 16,
-        work_max: LIMITS.load_work,
+        work_max: DEFAULT_LIMITS.load_work,
         collects_garbage: true,
     }
 }
@@ -141,7 +141,7 @@ impl Case {
 #[test]
 fn replies_are_those_of_redis() {
     for collects_garbage in [false, true] {
-        compare_with_redis(Limits { collects_garbage, ..LIMITS });
+        compare_with_redis(Limits { collects_garbage, ..DEFAULT_LIMITS });
     }
 }
 

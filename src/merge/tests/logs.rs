@@ -84,9 +84,9 @@ impl ReplicatedLog {
 
     /// Runs an election for `node`. Returns whether it won and became the only leader.
     pub(super) fn elect(&mut self, node: usize) -> bool {
-        let place = |log: &Vec<Entry>| (log.last().map(|entry| entry.term), log.len());
-        let own = place(&self.node_logs[node]);
-        let votes = self.node_logs.iter().filter(|log| place(log) <= own).count();
+        let recency = |log: &Vec<Entry>| (log.last().map(|entry| entry.term), log.len());
+        let own = recency(&self.node_logs[node]);
+        let votes = self.node_logs.iter().filter(|log| recency(log) <= own).count();
         let elected = votes * 2 > self.node_logs.len();
         if elected {
             self.become_leader(node);

@@ -97,7 +97,7 @@ struct World {
     history: BTreeMap<WriteId, (usize, Option<usize>)>,
     /// When each read was begun, and how many writes it saw.
     reads: Vec<(usize, usize)>,
-    faults: EventCounts,
+    event_counts: EventCounts,
 }
 
 /// Counts of events that the test must cover.
@@ -116,11 +116,11 @@ fn all_replicas_merge_what_the_specification_does() {
         // The test harness shows the seed if the test fails.
         println!("seed {seed}");
         let (events, coverage, reads) = run_simulation(seed);
-        let of_events =
+        let event_counts =
             [events.elections, events.snapshots_installed, events.answered_early, reads];
         let CoverageCounts { duplicates, ties, lanes_added, lanes_removed } = coverage;
-        let of_seed = [of_events, [duplicates, ties, lanes_added, lanes_removed]].concat();
-        counts.iter_mut().zip(of_seed).for_each(|(count, more)| *count += more);
+        let seed_counts = [event_counts, [duplicates, ties, lanes_added, lanes_removed]].concat();
+        counts.iter_mut().zip(seed_counts).for_each(|(count, more)| *count += more);
     }
     println!("{counts:?}");
     assert!(counts.iter().all(|&count| count > 100), "too little happened: {counts:?}");
@@ -142,7 +142,7 @@ fn run_simulation(seed: u64) -> (EventCounts, CoverageCounts, usize) {
         assert_eq!(replica.merge.cut(), world.replicas[0].merge.cut(), "node {node}");
     }
     world.check_history(&specified.writes);
-    (world.faults, specified.coverage, world.reads.len())
+    (world.event_counts, specified.coverage, world.reads.len())
 }
 
 impl World {
@@ -169,7 +169,7 @@ impl World {
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             history: BTreeMap::new(),
             reads: Vec::new(),
-            faults: EventCounts::default(),
+            event_counts: EventCounts::default(),
             lanes,
             random,
         }
@@ -194,7 +194,7 @@ impl World {
             850..900 => self.submit_read(lane, node),
             900..950 => _ = self.append_empty_entry(lane),
             950..960 => self.send_leader_clock(lane, node),
-            960..970 => self.faults.elections += usize::from(self.logs(lane).elect(node)),
+            960..970 => self.event_counts.elections += usize::from(self.logs(lane).elect(node)),
             970..975 => self.replicas[node].clock_skew = self.random.i64(-100..100),
             975..983 => self.save_snapshot(node),
             983..988 => self.restart(node),
@@ -235,10 +235,10 @@ impl World {
     fn feed_committed(&mut self, node: usize) {
         let (now, replica) = (self.clock(node), &mut self.replicas[node]);
         for (&lane, logs) in &self.lanes {
-            let given = replica.fed_entry_counts.entry(lane).or_default();
-            for entry in &logs.committed(node)[*given..] {
+            let fed_count = replica.fed_entry_counts.entry(lane).or_default();
+            for entry in &logs.committed(node)[*fed_count..] {
                 replica.merge.committed(now, lane, entry.clone());
-                *given += 1;
+                *fed_count += 1;
             }
         }
         self.answer_before_apply(node);
@@ -284,13 +284,13 @@ impl World {
     /// Makes a random client submit or retry a write through a random lane.
     fn submit_write(&mut self) {
         let client = self.random.usize(0..CLIENTS);
-        let asking = &mut self.clients[client];
-        if !asking.is_waiting {
-            asking.is_waiting = true;
-            asking.sequence += u64::from(asking.session > Index(0));
-            self.history.insert((client, asking.sequence), (self.step, None));
+        let submitter = &mut self.clients[client];
+        if !submitter.is_waiting {
+            submitter.is_waiting = true;
+            submitter.sequence += u64::from(submitter.session > Index(0));
+            self.history.insert((client, submitter.sequence), (self.step, None));
         }
-        let (write_id, session) = ((client, asking.sequence), asking.session);
+        let (write_id, session) = ((client, submitter.sequence), submitter.session);
         let (lane, has_result) = (self.random_lane(), write_id.1 == 0 || self.random.bool());
         let content = Command { write_id, session }.encode();
         if let Some((leader, position)) = self.append_entry(lane, content) {
@@ -301,10 +301,10 @@ impl World {
 
     /// Answers the pending write for an entry that the replica has just applied.
     fn answer_applied(&mut self, node: usize, merged: &Merged) {
-        let is_it = |write: &mut PendingWrite| {
+        let is_match = |write: &mut PendingWrite| {
             write.lane == merged.lane && write.position.1 == merged.entry.index
         };
-        let done: Vec<_> = self.replicas[node].pending_writes.extract_if(.., is_it).collect();
+        let done: Vec<_> = self.replicas[node].pending_writes.extract_if(.., is_match).collect();
         for write in done.iter().filter(|write| write.position.0 == merged.entry.term) {
             self.record_answer(write.write_id, merged.index);
         }
@@ -323,18 +323,18 @@ impl World {
         let early = |write: &&PendingWrite| {
             !machine.applied_order.contains(&(write.lane, write.position.1))
         };
-        self.faults.answered_early += fixed.iter().filter(early).count();
+        self.event_counts.answered_early += fixed.iter().filter(early).count();
         for PendingWrite { write_id, .. } in fixed {
             self.record_answer(write_id, Index(0));
         }
     }
 
-    fn record_answer(&mut self, write: WriteId, place: Index) {
+    fn record_answer(&mut self, write: WriteId, index: Index) {
         let client = &mut self.clients[write.0];
         if client.is_waiting && client.sequence == write.1 {
             client.is_waiting = false;
             if write.1 == 0 {
-                client.session = place;
+                client.session = index;
             }
             self.history.insert(write, (self.history[&write].0, Some(self.step)));
         }
@@ -351,9 +351,9 @@ impl World {
 
     fn answer_reads(&mut self, node: usize) {
         let Replica { merge, machine, reads, .. } = &mut self.replicas[node];
-        reads.retain(|&(begun, lane, index)| match merge.read_index(lane, index) {
+        reads.retain(|&(started, lane, index)| match merge.read_index(lane, index) {
             Ok(Some(_)) => {
-                self.reads.push((begun, machine.executed_writes.len()));
+                self.reads.push((started, machine.executed_writes.len()));
                 false
             }
             Ok(None) => true,
@@ -390,15 +390,15 @@ impl World {
         let (cut, machine) = (from.merge.cut(), from.machine.clone());
         if self.replicas[to].merge.install(cut) {
             self.replicas[to].machine = machine;
-            self.faults.snapshots_installed += 1;
+            self.event_counts.snapshots_installed += 1;
         }
     }
 
     fn add_lane(&mut self, through: GroupId) {
         let (&newest, _) = self.lanes.last_key_value().expect("there are lanes");
-        let there = self.replicas[0].merge.views().count();
+        let lane_count = self.replicas[0].merge.views().count();
         let lane = GroupId(newest.0 + 1);
-        if there < LANES_MAX && self.append_entry(through, Content::AddLane(lane)).is_some() {
+        if lane_count < LANES_MAX && self.append_entry(through, Content::AddLane(lane)).is_some() {
             let leader = self.random.usize(0..NODE_COUNT);
             self.lanes.insert(lane, ReplicatedLog::new(lane, NODE_COUNT, leader));
         }
@@ -407,7 +407,7 @@ impl World {
     /// Replicates and merges everything, until no lane appends any more entries.
     fn run_until_idle(&mut self) {
         let lanes: Vec<GroupId> = self.lanes.keys().copied().collect();
-        let mut rested = 0;
+        let mut idle_rounds = 0;
         for _ in 0..ROUNDS_MAX {
             self.step += 1;
             let written = lanes.iter().filter(|&&lane| self.append_empty_entry(lane)).count();
@@ -420,8 +420,8 @@ impl World {
                 self.feed_committed(node);
                 taken += self.apply_merged(node, usize::MAX);
             }
-            rested = if written + taken == 0 { rested + 1 } else { 0 };
-            if rested == 3 {
+            idle_rounds = if written + taken == 0 { idle_rounds + 1 } else { 0 };
+            if idle_rounds == 3 {
                 let waiting = |replica: &Replica| replica.merge.views().any(|it| it.waiting > 0);
                 assert!(!self.replicas.iter().any(waiting), "something waits for ever");
                 return;
@@ -432,22 +432,26 @@ impl World {
 
     /// Checks linearizability: an acknowledged write precedes all later writes, and is visible to all later reads.
     fn check_history(&self, writes: &[WriteId]) {
-        let places = writes.iter().enumerate().map(|(place, &write)| (write, place));
-        let places: BTreeMap<WriteId, usize> = places.collect();
+        let positions = writes.iter().enumerate().map(|(position, &write)| (write, position));
+        let positions: BTreeMap<WriteId, usize> = positions.collect();
         for (write, (_, answered)) in self.history.iter().filter(|(write, _)| write.1 > 0) {
             let Some(answered) = answered else { continue };
-            let place = places.get(write).copied();
-            let place = place.unwrap_or_else(|| panic!("{write:?} was answered and is lost"));
-            let later_writes = self.history.iter().filter(|(_, (begun, _))| begun > answered);
-            for (later, (begun, _)) in later_writes {
-                let before = places.get(later).is_some_and(|&later| later < place);
+            let position = positions.get(write).copied();
+            let position = position.unwrap_or_else(|| panic!("{write:?} was answered and is lost"));
+            let later_writes = self.history.iter().filter(|(_, (started, _))| started > answered);
+            for (later, (started, _)) in later_writes {
+                let before = positions.get(later).is_some_and(|&later| later < position);
                 assert!(
                     !before,
-                    "{later:?}, begun at {begun}, is before {write:?}, answered {answered}"
+                    "{later:?}, begun at {started}, is before {write:?}, answered {answered}"
                 );
             }
-            let blind = self.reads.iter().find(|(begun, seen)| begun > answered && *seen <= place);
-            assert!(blind.is_none(), "a read {blind:?} misses {write:?}, answered {answered}");
+            let stale_read =
+                self.reads.iter().find(|(started, seen)| started > answered && *seen <= position);
+            assert!(
+                stale_read.is_none(),
+                "a read {stale_read:?} misses {write:?}, answered {answered}"
+            );
         }
     }
 }

@@ -87,7 +87,7 @@ pub(super) const RULES: &[Rule] = &[
 
 fn failing_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
     let errors = last_minute.increase(|it| it.command_stats.error_count());
-    if errors < 20 || errors <= last_minute.increase(|it| it.command_stats.count()) / 10 {
+    if errors < 20 || errors <= last_minute.increase(|it| it.command_stats.command_count()) / 10 {
         return None;
     }
     let names = last_minute.to.command_stats.errors.keys();

@@ -252,10 +252,10 @@ fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     // A group that owns no slots may still store slots that are migrating away.
     let owners = report.map.owning_groups();
     let slots_move = report.needed_replicas().any(|it| it.arriving + it.leaving > 0);
-    let matters = |it: &&GroupInfo| {
+    let is_needed = |it: &&GroupInfo| {
         it.id == META || owners.binary_search(&it.id).is_ok() || slots_move && it.id.lane() == 0
     };
-    report.map.all_groups().filter(matters).filter_map(check).collect()
+    report.map.all_groups().filter(is_needed).filter_map(check).collect()
 }
 
 fn awaits_members(replica: &GroupStatus) -> bool {
@@ -278,11 +278,11 @@ fn missing_leaders(report: &NodeReport) -> Violations {
         |&node: &NodeId| node == report.node || report.peer(node).is_some_and(|it| !it.up);
     let is_cut_off = !report.peers.is_empty() && report.map.meta.members.iter().all(is_down);
     let node = report.node;
-    let was_here =
+    let was_hosted =
         |group: &GroupInfo| group.founders.contains(&node) && group.members.contains(&node);
     let message = if report.replicas().next().is_some() {
         return leaderless_replicas(report, false);
-    } else if report.map.all_groups().any(was_here) {
+    } else if report.map.all_groups().any(was_hosted) {
         format!(
             "{node} has lost its replicas. If its data directory is new, let it in with `sunstar ctl member replace {node}`"
         )
@@ -320,16 +320,16 @@ fn check_version_change(report: &NodeReport) -> Violations {
 }
 
 /// Finds groups with frequent elections. Every member checks, because no leader may last long enough to do so.
-fn frequent_elections(facts: &RuleInput<'_>) -> Violations {
+fn frequent_elections(input: &RuleInput<'_>) -> Violations {
     let check = |now: &GroupStatus| {
         // Skip a replica that knew no leader, because its term may have jumped only by catching up.
         let before =
-            facts.last_minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
+            input.last_minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
         let (group, terms) = (now.group, now.term.0.saturating_sub(before.term.0));
         let message = || format!("{group} had {terms} elections in the last minute");
         with_subject(group, (terms >= 5).then(message))
     };
-    facts.report.replicas().filter_map(check).collect()
+    input.report.replicas().filter_map(check).collect()
 }
 
 fn check_member_change(led: &LedGroup<'_>) -> Violations {
@@ -346,19 +346,19 @@ fn check_member_change(led: &LedGroup<'_>) -> Violations {
 }
 
 fn missing_replicas(led: &LedGroup<'_>) -> Violations {
-    let (group, has, could) = (led.members.group, led.target_members.len(), led.replicas);
+    let (group, actual, target) = (led.members.group, led.target_members.len(), led.replicas);
     let message = || {
         format!(
-            "{group} has {has} of {could} replicas; `sunstar ctl group add {group} NODE` adds one"
+            "{group} has {actual} of {target} replicas; `sunstar ctl group add {group} NODE` adds one"
         )
     };
-    Vec::from_iter(with_subject(group, (has < could && group.lane() == 0).then(message)))
+    Vec::from_iter(with_subject(group, (actual < target && group.lane() == 0).then(message)))
 }
 
 fn check_members(led: &LedGroup<'_>, check: fn(&MemberProgress) -> Option<String>) -> Violations {
     let describe = |member: &MemberProgress| {
-        let (group, node, what) = (led.members.group, member.node, check(member)?);
-        Some((format!("{group}/{node}"), format!("{group}: the replica on {node} {what}")))
+        let (group, node, message) = (led.members.group, member.node, check(member)?);
+        Some((format!("{group}/{node}"), format!("{group}: the replica on {node} {message}")))
     };
     led.members.replicas.iter().filter_map(describe).collect()
 }

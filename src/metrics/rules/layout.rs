@@ -35,9 +35,10 @@ fn check_consolidation(report: &NodeReport) -> Violations {
         has_slots && (it.epoch < report.epoch || it.arriving + it.leaving > 0)
     };
     let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
-    let gathers = report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
+    let is_consolidating =
+        report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
     // Report only an empty node as unready, so that a node with keys keeps serving its clients.
-    let waits = gathers && report.replicas().all(|it| it.keys == 0);
+    let waits = is_consolidating && report.replicas().all(|it| it.keys == 0);
     let message = || "the new cluster is gathering its slots".to_owned();
     Vec::from_iter(with_subject(META, waits.then(message)))
 }
@@ -45,18 +46,20 @@ fn check_consolidation(report: &NodeReport) -> Violations {
 fn check_cross_group_load(
     RuleInput { node, report, last_minute, .. }: &RuleInput<'_>,
 ) -> Option<String> {
-    let of_core = |core: &CoreReport| {
+    let core_total = |core: &CoreReport| {
         let cross = &core.meters.txn_stats;
         cross.committed + cross.reads + cross.ordered_commands
     };
-    let crossing = last_minute.increase(|it| it.report.sum(of_core));
-    if crossing < 1_000 || crossing < last_minute.increase(|it| it.command_stats.count()) / 4 {
+    let cross_group = last_minute.increase(|it| it.report.sum(core_total));
+    if cross_group < 1_000
+        || cross_group < last_minute.increase(|it| it.command_stats.command_count()) / 4
+    {
         return None;
     }
     let owners = report.keys.groups.len();
     let fewest =
         if fits_in_one_group(report) { 1 } else { Layout::Pinned.owners_after(&report.map)?.len() };
-    (fewest < owners).then(|| format!("{crossing} commands on {node} crossed groups in the last minute; the keys are in {owners} groups and fit in {fewest}"))
+    (fewest < owners).then(|| format!("{cross_group} commands on {node} crossed groups in the last minute; the keys are in {owners} groups and fit in {fewest}"))
 }
 
 /// Whether all keys would fit in half of this node's memory, extrapolating from its own slots.

@@ -93,11 +93,11 @@ pub struct Replica<'a> {
     quarantined: bool,
     recovering: bool,
     stalled: bool,
-    lanes: Vec<Lane>,
+    lanes: Vec<LaneLag>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Lane {
+struct LaneLag {
     lane: GroupId,
     lag_us: u64,
 }
@@ -178,7 +178,7 @@ pub fn is_about_members(name: &str) -> bool {
 }
 
 /// Whether the rule `name` can be evaluated from a node's `/readyz` and the replicas in its `/status`.
-pub fn shows_in_status(name: &str) -> bool {
+pub fn is_status_rule(name: &str) -> bool {
     let shows = |rule: &Rule| matches!(rule.check, Check::Readiness(_) | Check::Replica(_));
     all_rules().any(|rule| rule.name == name && shows(rule))
 }
@@ -209,7 +209,7 @@ impl Rule {
         Finding { rule: self.name, subject: subject.to_string(), message }
     }
 
-    pub(crate) fn problem(&self, reporter: NodeId, subject: &str, message: &str) -> Problem {
+    pub(crate) fn new_problem(&self, reporter: NodeId, subject: &str, message: &str) -> Problem {
         Problem {
             rule: self.name.to_owned(),
             severity: self.severity,
@@ -222,29 +222,29 @@ impl Rule {
         }
     }
 
-    pub(crate) fn apply(&self, facts: &RuleInput<'_>) -> Vec<Finding> {
-        let RuleInput { node, report, .. } = *facts;
+    pub(crate) fn apply(&self, input: &RuleInput<'_>) -> Vec<Finding> {
+        let RuleInput { node, report, .. } = *input;
         match self.check {
             Check::Readiness(check) => self.findings(check(report)),
-            Check::Cluster(check) => self.findings(check(facts)),
-            Check::Node(check) => self.findings(with_subject(node, check(facts))),
+            Check::Cluster(check) => self.findings(check(input)),
+            Check::Node(check) => self.findings(with_subject(node, check(input))),
             Check::Core(check) => self.findings(report.cores.iter().filter_map(|core| {
-                let (message, core) = (check(facts, core)?, core.status.core.0);
+                let (message, core) = (check(input, core)?, core.status.core.0);
                 Some((format!("{node}/c{core}"), format!("core {core} of {node} {message}")))
             })),
             Check::Peer(check) => self.findings(
-                report.peers.iter().filter_map(|it| with_subject(it.node, check(facts, it))),
+                report.peers.iter().filter_map(|it| with_subject(it.node, check(input, it))),
             ),
             Check::Replica(check) => self.findings(
                 report.replicas().filter_map(|it| Replica::from_status(it).run_check(node, check)),
             ),
             Check::Leader(check) => self.findings(
-                report.led_groups().filter_map(|(_, it)| with_subject(it.group, check(facts, it))),
+                report.led_groups().filter_map(|(_, it)| with_subject(it.group, check(input, it))),
             ),
             Check::Members(check) => self.findings(led_groups(report).flat_map(|it| check(&it))),
-            Check::Rate(min, what, counter) => {
-                let count = facts.last_minute.increase(counter);
-                let message = || format!("{node}: {what} in the last minute: {count}");
+            Check::Rate(min, event, counter) => {
+                let count = input.last_minute.increase(counter);
+                let message = || format!("{node}: {event} in the last minute: {count}");
                 self.findings(with_subject(node, (count >= min).then(message)))
             }
             Check::MissingReport | Check::CrossNode => Vec::new(),
@@ -286,7 +286,7 @@ impl Severity {
 impl Replica<'_> {
     fn from_status(status: &GroupStatus) -> Self {
         let GroupStatus { group, doubt, quarantined, recovering, stalled, .. } = *status;
-        let lanes = status.lanes.iter().map(|it| Lane { lane: it.lane, lag_us: it.lag_us });
+        let lanes = status.lanes.iter().map(|it| LaneLag { lane: it.lane, lag_us: it.lag_us });
         Self { group, doubt, quarantined, recovering, stalled, lanes: lanes.collect() }
     }
 

@@ -111,17 +111,17 @@ pub(super) const RULES: &[Rule] = &[
 ];
 
 /// Reports if the nodes do not all use the newest cluster version, and what prevents that.
-fn pending_upgrade(facts: &RuleInput<'_>) -> Option<String> {
-    let (report, known) = (facts.report, ClusterVersion::NEWEST.0);
+fn pending_upgrade(input: &RuleInput<'_>) -> Option<String> {
+    let (report, known) = (input.report, ClusterVersion::NEWEST.0);
     // The cluster version in use is known only once every replica has applied its log.
     let is_known = report.needed_replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
     let used = report.cluster_version().filter(|_| is_known)?;
-    let peers = |is_meant: &dyn Fn(&PeerReport) -> bool| {
+    let peers = |predicate: &dyn Fn(&PeerReport) -> bool| {
         let nodes: Vec<_> =
-            report.peers.iter().filter(|it| is_meant(it)).map(|it| it.node).collect();
+            report.peers.iter().filter(|it| predicate(it)).map(|it| it.node).collect();
         (!nodes.is_empty()).then(|| short_list(&nodes))
     };
-    let too_old = peers(&|it| it.knows.is_some_and(|knows| knows < used));
+    let too_old = peers(&|it| it.knows.is_some_and(|supported| supported < used));
     if used == known && too_old.is_none() {
         return None;
     }
@@ -136,7 +136,7 @@ fn pending_upgrade(facts: &RuleInput<'_>) -> Option<String> {
         }),
     ];
     let causes: String = causes.into_iter().flatten().collect();
-    Some(format!("{} uses cluster version {used} and supports {known}{causes}", facts.node))
+    Some(format!("{} uses cluster version {used} and supports {known}{causes}", input.node))
 }
 
 /// The rule for a removed node that is still running. `ctl health` also evaluates it directly.
@@ -256,7 +256,7 @@ pub(crate) fn check_redis_modes<'a>(
     let parts = modes.iter().rev().map(|(mode, nodes)| format!("{mode} by {}", short_list(nodes)));
     let parts: Vec<_> = parts.collect();
     let message = format!("Redis commands are {} but {}", parts[0], parts[1..].join(" and "));
-    Some(REDIS_MODES_DIFFER.problem(reporter, &odd[0].to_string(), &message))
+    Some(REDIS_MODES_DIFFER.new_problem(reporter, &odd[0].to_string(), &message))
 }
 
 pub(crate) fn stalled_core(node: NodeId) -> Finding {
@@ -266,18 +266,18 @@ pub(crate) fn stalled_core(node: NodeId) -> Finding {
 
 pub(crate) fn missing_report_problem(reporter: NodeId, node: NodeId) -> Problem {
     let message = format!("{node} sends no figures, so its own problems are not shown");
-    NODE_NOT_REPORTING.problem(reporter, &node.to_string(), &message)
+    NODE_NOT_REPORTING.new_problem(reporter, &node.to_string(), &message)
 }
 
-fn refused_nodes(facts: &RuleInput<'_>) -> Violations {
-    let refused = facts.report.refused.iter();
+fn refused_nodes(input: &RuleInput<'_>) -> Violations {
+    let refused = input.report.refused.iter();
     refused
         .map(|it| (it.node.to_string(), format!("{} is refused; {}", it.node, it.remedy)))
         .collect()
 }
 
-fn skewed_clocks(facts: &RuleInput<'_>) -> Violations {
-    let peers = facts.report.peers.iter().filter(|peer| peer.up);
+fn skewed_clocks(input: &RuleInput<'_>) -> Violations {
+    let peers = input.report.peers.iter().filter(|peer| peer.up);
     let clocks: Vec<_> = peers.filter_map(|peer| Some((peer.node, peer.clock?))).collect();
     let describe = |(node, ahead): (NodeId, i64)| {
         let (millis, word) =
@@ -285,5 +285,5 @@ fn skewed_clocks(facts: &RuleInput<'_>) -> Violations {
         let message = format!("the clock of {node} is {millis} ms {word} that of the other nodes");
         (node.to_string(), message)
     };
-    clocks_apart(facts.node, &clocks).into_iter().map(describe).collect()
+    clocks_apart(input.node, &clocks).into_iter().map(describe).collect()
 }

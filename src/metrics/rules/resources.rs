@@ -2,7 +2,7 @@
 
 use super::Severity::{Critical, Warning};
 use super::{Check, Rule, RuleInput, with_subject};
-use crate::sample::Volume;
+use crate::sample::DiskSpace;
 
 const DISK_FULL: &str =
     "the disk is full: writes are refused until there is room, which is noticed within a second";
@@ -132,30 +132,30 @@ pub(super) const RULES: &[Rule] = &[
 
 /// Reports low disk space. The threshold includes the state size, because freeing a segment may require new snapshots
 /// of all groups.
-fn check_disk_space(facts: &RuleInput<'_>) -> Option<String> {
-    let host = &facts.last_interval.to.host;
-    let Volume { size, available } = host.disk_space.filter(|volume| volume.size > 0)?;
-    let needed = facts.report.sum(|core| core.status.state_bytes + 2 * host.segment_bytes);
+fn check_disk_space(input: &RuleInput<'_>) -> Option<String> {
+    let host = &input.last_interval.to.host;
+    let DiskSpace { size, available } = host.disk_space.filter(|volume| volume.size > 0)?;
+    let needed = input.report.sum(|core| core.status.state_bytes + 2 * host.segment_bytes);
     (available < needed.max(size / 20)).then(|| {
-        format!("the disk of {} has {} of {} MiB free", facts.node, available >> 20, size >> 20)
+        format!("the disk of {} has {} of {} MiB free", input.node, available >> 20, size >> 20)
     })
 }
 
-fn check_descriptors(facts: &RuleInput<'_>) -> Option<String> {
-    let (node, max) = (facts.node, facts.last_interval.to.host.descriptors_max?);
-    let connections = facts.report.sum(|core| core.connections as u64);
-    let files = facts.report.sum(|core| FILES_PER_CORE + core.status.log_segments);
+fn check_descriptors(input: &RuleInput<'_>) -> Option<String> {
+    let (node, max) = (input.node, input.last_interval.to.host.descriptors_max?);
+    let connections = input.report.sum(|core| core.connections as u64);
+    let files = input.report.sum(|core| FILES_PER_CORE + core.status.log_segments);
     (connections + files >= max / 4 * 3)
         .then(|| format!("{node} has {connections} connections and may open {max} files"))
 }
 
 /// Returns the total bytes of the node's replica states, and its `--memory` limit.
-fn memory_usage(facts: &RuleInput<'_>) -> (u64, u64) {
-    let report = facts.report;
+fn memory_usage(input: &RuleInput<'_>) -> (u64, u64) {
+    let report = input.report;
     (report.sum(|core| core.status.state_bytes), report.sum(|core| core.status.memory_max))
 }
 
-fn is_memory_full(facts: &RuleInput<'_>) -> bool {
-    let (used, max) = memory_usage(facts);
-    used > max || facts.report.cores.iter().any(|core| core.status.memory_full)
+fn is_memory_full(input: &RuleInput<'_>) -> bool {
+    let (used, max) = memory_usage(input);
+    used > max || input.report.cores.iter().any(|core| core.status.memory_full)
 }

@@ -74,7 +74,7 @@ pub(super) const RULES: &[Rule] = &[
     },
 ];
 
-fn certificate_seconds_left(facts: &RuleInput<'_>) -> Option<u64> {
-    let expires_at = facts.report.security.certificate_expires_at?;
-    Some(expires_at.saturating_sub(facts.wall_time.0 / 1_000_000))
+fn certificate_seconds_left(input: &RuleInput<'_>) -> Option<u64> {
+    let expires_at = input.report.security.certificate_expires_at?;
+    Some(expires_at.saturating_sub(input.wall_time.0 / 1_000_000))
 }

@@ -56,22 +56,22 @@ pub(super) const RULES: &[Rule] = &[
 ];
 
 fn check_master_status(
-    facts: &RuleInput<'_>,
+    input: &RuleInput<'_>,
     check: fn(&RuleInput<'_>, &PlanStatus) -> Violations,
 ) -> Violations {
-    facts.report.outlook.as_ref().map(|outlook| check(facts, outlook)).unwrap_or_default()
+    input.report.outlook.as_ref().map(|plan_status| check(input, plan_status)).unwrap_or_default()
 }
 
 /// Finds zones whose loss would stop a group. Skipped with fewer than three zones or one replica, where that is
 /// unavoidable; `ctl health` and the status page still show it. Down nodes have their own rule.
-fn indispensable_zones(facts: &RuleInput<'_>, outlook: &PlanStatus) -> Violations {
-    let mut zones = outlook.policy.zone_exposures(&facts.report.map, &[]);
-    let can_be_mended = zones.len() >= 3 && outlook.policy.replicas > 1;
+fn indispensable_zones(input: &RuleInput<'_>, plan_status: &PlanStatus) -> Violations {
+    let mut zones = plan_status.policy.zone_exposures(&input.report.map, &[]);
+    let can_be_mended = zones.len() >= 3 && plan_status.policy.replicas > 1;
     zones.retain(|zone| can_be_mended && !zone.stops.is_empty());
     zones.iter().map(|zone| (zone.zone.clone(), zone_loss_text(zone))).collect()
 }
 
-fn missing_backups(outlook: &PlanStatus) -> Violations {
-    let troubles = &outlook.backups.troubles;
-    Vec::from_iter(with_subject("", (!troubles.is_empty()).then(|| troubles.join("; "))))
+fn missing_backups(plan_status: &PlanStatus) -> Violations {
+    let problems = &plan_status.backups.troubles;
+    Vec::from_iter(with_subject("", (!problems.is_empty()).then(|| problems.join("; "))))
 }

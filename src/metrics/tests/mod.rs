@@ -13,7 +13,7 @@ use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
 use crate::{
-    CoreReport, Digest, HostStats, Monitor, NodeReport, PeerReport, SAMPLE_INTERVAL, Sample,
+    CoreReport, HealthDigest, HostStats, Monitor, NodeReport, PeerReport, SAMPLE_INTERVAL, Sample,
     SecurityReport,
 };
 
@@ -69,7 +69,7 @@ fn healthy_report() -> NodeReport {
 }
 
 /// Feeds `count` healthy samples to a monitor and returns its results. `change` modifies each sample, given its number.
-fn run_monitor(count: u64, change: impl Fn(&mut Sample, u64)) -> Vec<Digest> {
+fn run_monitor(count: u64, change: impl Fn(&mut Sample, u64)) -> Vec<HealthDigest> {
     let mut monitor = Monitor::new(NodeId(1));
     let digest = |number| {
         let mut sample = Sample::new(healthy_report(), HostStats::default());

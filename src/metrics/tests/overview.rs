@@ -7,10 +7,10 @@ use sunstar_base::{ClusterId, GroupId, NodeId, Term, WallTime};
 use sunstar_peering::ClockOffset;
 
 use super::{peer, run_monitor, test_map};
-use crate::{ClusterHealth, Digest, PeerReport, RedisListener};
+use crate::{ClusterHealth, HealthDigest, PeerReport, RedisListener};
 
 /// Returns the summary of a node that answers 50 commands per second and cannot reach n3.
-fn busy_digest(samples: u64) -> Digest {
+fn busy_digest(samples: u64) -> HealthDigest {
     let mut digests = run_monitor(samples, |it, n| {
         it.command_stats.outcomes.insert(("native", "get".to_owned(), "ok".to_owned()), 100 * n);
         it.command_stats
@@ -21,7 +21,7 @@ fn busy_digest(samples: u64) -> Digest {
     digests.pop().unwrap()
 }
 
-fn overview_json(own: Digest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
+fn overview_json(own: HealthDigest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
     let survey = ClusterHealth {
         plan_status: None,
         node: NodeId(1),
@@ -63,9 +63,10 @@ fn the_leader_with_the_highest_term_is_shown() {
 
 #[test]
 fn unserved_keys_are_counted_from_surviving_replicas() {
-    let down = |node, digest: Digest| (PeerReport { up: false, ..peer(node) }, digest.encode());
+    let down =
+        |node, digest: HealthDigest| (PeerReport { up: false, ..peer(node) }, digest.encode());
     let unserved = |own, peers| overview_json(own, peers)["unserved"].take();
-    let (idle, mut leader) = (Digest::default, busy_digest(1));
+    let (idle, mut leader) = (HealthDigest::default, busy_digest(1));
     leader.groups[0].keys = 70;
     let survivor = || {
         let mut digests = run_monitor(1, |it, _| {
@@ -82,7 +83,7 @@ fn unserved_keys_are_counted_from_surviving_replicas() {
     assert_eq!(unserved(survivor(), vec![down(2, leader.clone()), down(3, idle())]), expected);
     assert_eq!(unserved(idle(), vec![down(2, leader.clone()), down(3, idle())])["keys"], 70);
     assert_eq!(unserved(idle(), vec![down(2, idle()), down(3, idle())])["uncounted"], json!([1]));
-    let up = |node, digest: Digest| (peer(node), digest.encode());
+    let up = |node, digest: HealthDigest| (peer(node), digest.encode());
     assert_eq!(unserved(survivor(), vec![up(2, idle()), up(3, idle())])["keys"], 90);
     assert!(unserved(survivor(), vec![up(2, leader), down(3, idle())]).is_null());
     assert!(unserved(idle(), vec![up(2, idle()), down(3, idle())]).is_null(), "n2 may lead");
@@ -91,9 +92,9 @@ fn unserved_keys_are_counted_from_surviving_replicas() {
 #[test]
 fn a_move_that_both_ends_report_is_shown_once() {
     let (g1, g2) = (GroupId(1), GroupId(2));
-    let giver = Digest { in_transit: vec![(0, 99, g1), (100, 109, g2)], ..busy_digest(1) };
-    let taker = Digest { in_transit: vec![(40, 59, g1)], ..busy_digest(1) };
-    let overview = overview_json(giver, vec![(peer(2), taker.encode())]);
+    let source = HealthDigest { in_transit: vec![(0, 99, g1), (100, 109, g2)], ..busy_digest(1) };
+    let destination = HealthDigest { in_transit: vec![(40, 59, g1)], ..busy_digest(1) };
+    let overview = overview_json(source, vec![(peer(2), destination.encode())]);
     assert_eq!(overview["in_transit"], json!([[0, 99, 1], [100, 109, 2]]));
 }
 
@@ -102,7 +103,7 @@ fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
     let mut digests = run_monitor(3, |it, n| {
         let cross = &mut it.report.cores[0].meters.txn_stats;
         (cross.committed, cross.conflicts) = (100 * n, 6 * n);
-        (cross.held_slots, cross.oldest_hold_ms) = (4, 1_500);
+        (cross.prepared_slots, cross.oldest_hold_ms) = (4, 1_500);
     });
     let overview = overview_json(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
     assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);

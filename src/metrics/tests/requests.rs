@@ -35,14 +35,14 @@ fn commands_are_counted_once_by_name_and_outcome() {
     encode_reply(2, Outcome::Overloaded, &[], &mut replies);
     encode_reply(1, Outcome::Ok, &[Status::Ok, Status::NotFound, Status::Ok], &mut replies);
 
-    let (mut requests, stays, leaves) =
+    let (mut requests, open, closed) =
         (RequestTracker::default(), ConnectionId(1), ConnectionId(2));
     for frame in trusted_frames(&frames) {
-        requests.record_request(Time(1_000), stays, &frame);
-        requests.record_request(Time(1_000), leaves, &frame);
+        requests.record_request(Time(1_000), open, &frame);
+        requests.record_request(Time(1_000), closed, &frame);
     }
-    requests.record_close(leaves);
-    for connection in [stays, leaves, stays] {
+    requests.record_close(closed);
+    for connection in [open, closed, open] {
         assert_eq!(requests.record_replies(Time(1_500), connection, &replies), 1, "the notice");
     }
 

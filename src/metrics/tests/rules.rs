@@ -5,9 +5,9 @@ use sunstar_placement::{GroupInfo, ShardMap};
 use sunstar_reactor::{GroupStatus, LaneStatus};
 
 use super::{START_UNIX_SECS, healthy_report, peer, run_monitor, test_map};
-use crate::{Digest, HostStats, Monitor, PeerReport, Sample};
+use crate::{HealthDigest, HostStats, Monitor, PeerReport, Sample};
 
-fn violations(digest: &Digest) -> Vec<&str> {
+fn violations(digest: &HealthDigest) -> Vec<&str> {
     digest.problem_counts.keys().map(String::as_str).collect()
 }
 
@@ -31,9 +31,9 @@ fn rules_trigger_at_their_thresholds() {
             it.report.peers.iter_mut().for_each(|peer| peer.up = false);
             (it.report.uptime_s, first_replica(it).leader) = (uptime_s, None);
         }),
-        ("majority_down", 0, 1, |it, _, met| {
+        ("majority_down", 0, 1, |it, _, incarnation| {
             let peers = it.report.peers.iter_mut();
-            peers.for_each(|peer| (peer.up, peer.incarnation.0) = (false, met));
+            peers.for_each(|peer| (peer.up, peer.incarnation.0) = (false, incarnation));
             first_replica(it).leader = None;
         }),
         ("memory_full", 0, 1, |it, _, flag| it.report.cores[0].status.memory_full = flag == 1),
@@ -52,12 +52,12 @@ fn rules_trigger_at_their_thresholds() {
         ("lane_lagging", 3_000_000, 3_001_000, |it, _, lag_us| {
             first_replica(it).lanes.push(LaneStatus { lag_us, ..LaneStatus::default() });
         }),
-        ("commit_stalled", 1, 0, |it, n, pace| {
+        ("commit_stalled", 1, 0, |it, n, rate| {
             (first_replica(it).last_index, first_replica(it).commit_index) =
-                (Index(100), Index(n * pace));
+                (Index(100), Index(n * rate));
         }),
-        ("move_stalled", 1, 0, |it, n, pace| {
-            first_replica(it).arriving = (100 - n * pace).try_into().unwrap();
+        ("move_stalled", 1, 0, |it, n, rate| {
+            first_replica(it).arriving = (100 - n * rate).try_into().unwrap();
         }),
         ("slot_held", 30_000, 30_500, |it, _, millis| {
             it.report.cores[0].meters.txn_stats.oldest_hold_ms = millis;
@@ -187,19 +187,19 @@ fn removed_node_does_not_report_missing_leaders() {
 #[test]
 fn a_pending_upgrade_names_the_nodes_that_hold_it_up() {
     let newest = sunstar_base::ClusterVersion::NEWEST.0;
-    let said = |used, (up, knows)| {
+    let message_for = |used, (up, supported)| {
         let digests = run_monitor(20, |it, _| {
             first_replica(it).version = used;
-            (it.report.peers[1].up, it.report.peers[1].knows) = (up, knows);
+            (it.report.peers[1].up, it.report.peers[1].knows) = (up, supported);
         });
         let problem = digests[19].problems.iter().find(|it| it.rule == "upgrade_pending");
         problem.map(|it| it.message.clone()).unwrap_or_default()
     };
-    assert!(said(5, (false, None)).ends_with("; the upgrade cannot finish with n3 down"));
+    assert!(message_for(5, (false, None)).ends_with("; the upgrade cannot finish with n3 down"));
     let expected = format!("n1 uses cluster version 5 and supports {newest}");
-    assert_eq!(said(5, (true, Some(5))), expected);
+    assert_eq!(message_for(5, (true, Some(5))), expected);
     for used in [5, newest] {
-        assert!(said(used, (true, Some(4))).contains("of n3 is older than the cluster"));
+        assert!(message_for(used, (true, Some(4))).contains("of n3 is older than the cluster"));
     }
-    assert_eq!(said(newest, (false, None)), "");
+    assert_eq!(message_for(newest, (false, None)), "");
 }

@@ -49,7 +49,7 @@ fn member_reply(node: NodeId, cluster: ClusterId, has_met: bool) -> PeerHelloRep
 fn a_pause_does_not_count_towards_the_wait_for_peers() {
     let mut node = new_node(N1, 1, InitialState::Auto, Time(0));
     node.tick(Time(60_000_000));
-    assert_eq!((node.decision(), node.blocker()), (Ok(None), None));
+    assert_eq!((node.decision(), node.wait_reason()), (Ok(None), None));
     assert_eq!(decide(&mut node, |_| None), Ok(Some(StartMode::Founder)));
     assert_eq!(node.ticked_at, Time(62_000_000));
     let declared_new = new_node(N1, 1, InitialState::New, Time(0));
@@ -63,7 +63,10 @@ fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
         let cluster = founders.derived_id(4);
         let hello = PeerHello { cluster, node: NodeId(2), wanted_node: N1, ..PeerHello::default() };
         node.handle_hello(Time(0), hello);
-        assert_eq!(node.blocker().is_some_and(|text| text.contains("--join")), origin.is_none());
+        assert_eq!(
+            node.wait_reason().is_some_and(|text| text.contains("--join")),
+            origin.is_none()
+        );
         assert_eq!(decide(&mut node, |_| None), Ok(origin));
     }
 }
@@ -87,7 +90,7 @@ fn a_blocked_node_reports_the_reason() {
     let mut node = new_node(NodeId(2), 2, InitialState::Auto, Time(0));
     let foreign = founders(3).derived_id(6);
     assert_eq!(decide(&mut node, |node| Some(member_reply(node, foreign, false))), Ok(None));
-    assert!(node.blocker().unwrap().contains("--initial-nodes must be the same"));
+    assert!(node.wait_reason().unwrap().contains("--initial-nodes must be the same"));
     node.founding_config.groups = Some(24);
     let refused =
         decide(&mut node, |node| Some(member_reply(node, founders(2).random_id(6, 9), false)));
@@ -105,7 +108,7 @@ fn a_removed_initial_node_never_founds_a_cluster() {
             let removed = PeerHelloReply { map: None, ..member_reply(NodeId(4), cluster, has_met) };
             assert_eq!(decide(&mut node, |_| Some(removed.clone())), Ok(None));
             assert_eq!(decide(&mut node, |_| None), Ok(None));
-            assert!(node.blocker().unwrap().contains("n1 was removed"));
+            assert!(node.wait_reason().unwrap().contains("n1 was removed"));
         }
     }
 }
@@ -144,7 +147,7 @@ fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
         let mut origin =
             decide(&mut wiped, |node| Some(member_reply(node, cluster_of(node), true)));
         if count == 1 {
-            assert!(origin == Ok(None) && wiped.blocker().unwrap().contains("two clusters"));
+            assert!(origin == Ok(None) && wiped.wait_reason().unwrap().contains("two clusters"));
             origin = decide(&mut wiped, |node| {
                 (node != NodeId(4)).then(|| member_reply(node, new, true))
             });

@@ -11,14 +11,14 @@ use sunstar_wire::handshake::{PeerHelloReply, Ping};
 use super::{PeerNode, Peering, Role};
 use crate::clock_offset::ClockOffset;
 use crate::detector::{Action, silence_max};
-use crate::incarnations::Accepted;
-use crate::output::{Dial, Ending, Output, PeerEvent, ReachedNode};
+use crate::incarnations::IncarnationRecord;
+use crate::output::{DialPurpose, Ending, Output, PeerEvent, ReachedNode};
 use crate::registry::{NoSpace, Storage};
 
 impl<S: Copy + Ord> Peering<S> {
     /// Handles an event about a peer, sent by another core.
-    pub fn handle_event(&mut self, now: Time, news: PeerEvent) {
-        match news {
+    pub fn handle_event(&mut self, now: Time, event: PeerEvent) {
+        match event {
             PeerEvent::Up(reached, [resp_address, plain_address]) => {
                 let ReachedNode { node, incarnation, smp, .. } = reached;
                 let peer = PeerNode {
@@ -59,11 +59,15 @@ impl<S: Copy + Ord> Peering<S> {
             }
             PeerEvent::MonitoringReleased(_) | PeerEvent::MonitoringNeeded(_)
                 if self.settings.core != CoreId(0) => {}
-            PeerEvent::MonitoringReleased(node) => self.node_released(now, node),
-            PeerEvent::MonitoringNeeded(node) => self.node_needed(now, node),
+            PeerEvent::MonitoringReleased(node) => self.release_monitoring(now, node),
+            PeerEvent::MonitoringNeeded(node) => self.resume_monitoring(now, node),
             // Close the node's inbound connections, so that it must present its incarnation again.
             PeerEvent::Replaced(node) => {
-                self.close_all(now, |role| role.caller() == Some(node), || Ending::Superseded);
+                self.close_all(
+                    now,
+                    |role| role.inbound_node() == Some(node),
+                    || Ending::Superseded,
+                );
             }
         }
     }
@@ -87,12 +91,14 @@ impl<S: Copy + Ord> Peering<S> {
 
     pub(super) fn watch_nodes(&mut self, now: Time) {
         let silence_max = silence_max(self.settings.election_timeout);
-        let wishes = self.detectors.iter_mut().map(|(&node, it)| (node, it.poll(now, silence_max)));
-        for (node, wish) in wishes.filter(|(_, wish)| *wish != Action::Nothing).collect::<Vec<_>>()
+        let actions =
+            self.detectors.iter_mut().map(|(&node, it)| (node, it.poll(now, silence_max)));
+        for (node, action) in
+            actions.filter(|(_, action)| *action != Action::Nothing).collect::<Vec<_>>()
         {
-            match wish {
+            match action {
                 Action::Nothing => {}
-                Action::Connect => self.dial(now, Dial::Detector(node)),
+                Action::Connect => self.dial(now, DialPurpose::Detector(node)),
                 Action::Close(socket) => self.close(now, socket, Ending::NodeDown),
                 Action::Ping(socket, number) => {
                     let ping = Ping {
@@ -123,14 +129,14 @@ impl<S: Copy + Ord> Peering<S> {
         {
             self.outputs.push_back(Output::MapReceived(epoch, bytes));
         }
-        // A cluster that has removed this node never connects to it, so it can only be detected from its replies.
+        // Check the reply's cluster ID, because a cluster that has removed this node never connects to it.
         if reply.node == node {
             self.check_cluster_of(node, reply.cluster);
         }
-        self.check_answer(node, &reply)?;
+        self.check_hello_reply(node, &reply)?;
         let admitted = self.registry.admit(now, node, incarnation, store);
         admitted.map_err(|error| Ending::Refused(error.to_string()))?;
-        self.roles.insert(socket, Role::Answered(Dial::Detector(node)));
+        self.roles.insert(socket, Role::Answered(DialPurpose::Detector(node)));
         self.detectors.get_mut(&node).expect("a detector outlives its socket").mark_up(now, socket);
         tracing::info!(%node, %incarnation, smp, "node up");
         let is_first = self.incarnations().is_first(node);
@@ -160,13 +166,15 @@ impl<S: Copy + Ord> Peering<S> {
         self.send(socket, |bytes| {
             Ping { number, clock, digest, ..Ping::default() }.encode_pong(bytes);
         });
-        for told in replaced {
-            if told.node == self.settings.node {
-                if told.incarnation != self.settings.incarnation {
-                    tracing::warn!(%from, incarnation = %told.incarnation, "this node was replaced");
+        for replacement in replaced {
+            if replacement.node == self.settings.node {
+                if replacement.incarnation != self.settings.incarnation {
+                    tracing::warn!(%from, incarnation = %replacement.incarnation, "this node was replaced");
                 }
-            } else if self.nodes.contains_key(&told.node) && self.registry.merge(&told, store) {
-                self.node_replaced(now, told.node);
+            } else if self.nodes.contains_key(&replacement.node)
+                && self.registry.merge(&replacement, store)
+            {
+                self.node_replaced(now, replacement.node);
             }
         }
         Ok(())
@@ -185,8 +193,8 @@ impl<S: Copy + Ord> Peering<S> {
         self.digests.record_reply(now, node, pong.number, pong.digest);
         let Some(peer) = self.nodes.get_mut(&node) else { return Ok(()) };
         peer.round_trip = Some(detector.round_trip_min(now, pong.number));
-        if let Some(took) = detector.round_trip(now, pong.number) {
-            let newer = ClockOffset::from_round_trip(pong.clock, wall, took);
+        if let Some(round_trip) = detector.round_trip(now, pong.number) {
+            let newer = ClockOffset::from_round_trip(pong.clock, wall, round_trip);
             peer.clock = Some(peer.clock.map_or(newer, |known| known.refine(newer)));
         }
         Ok(())
@@ -205,7 +213,7 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     fn node_replaced(&mut self, now: Time, node: NodeId) {
-        let Accepted { incarnation, generation } =
+        let IncarnationRecord { incarnation, generation } =
             self.incarnations().known(node).expect("just stored");
         tracing::warn!(%node, %incarnation, generation, "another incarnation of the node is let in");
         if self.is_dormant(node) {
@@ -223,14 +231,14 @@ impl<S: Copy + Ord> Peering<S> {
             let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
             self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         } else {
-            let detector = Role::Answered(Dial::Detector(node));
+            let detector = Role::Answered(DialPurpose::Detector(node));
             self.close_all(now, |role| role == detector, || Ending::Superseded);
         }
     }
 
-    pub(super) fn broadcast_event(&mut self, now: Time, news: PeerEvent) {
-        self.outputs.push_back(Output::Broadcast(news.clone()));
-        self.handle_event(now, news);
+    pub(super) fn broadcast_event(&mut self, now: Time, event: PeerEvent) {
+        self.outputs.push_back(Output::Broadcast(event.clone()));
+        self.handle_event(now, event);
     }
 }
 

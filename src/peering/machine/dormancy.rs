@@ -17,7 +17,7 @@ use sunstar_base::{CoreId, Micros, NodeId, Time};
 
 use super::Peering;
 use crate::detector::silence_max;
-use crate::output::{Dial, Ending, Output, PeerEvent};
+use crate::output::{DialPurpose, Ending, Output, PeerEvent};
 
 /// A node that is monitored only on demand is released after being idle for this many failure detector timeouts.
 const IDLE_TIMEOUTS: u64 = 3;
@@ -70,19 +70,23 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// On core 0: stops monitoring `node` once no core needs it. A node that goes down counts as needed.
-    pub(super) fn node_released(&mut self, now: Time, node: NodeId) {
+    pub(super) fn release_monitoring(&mut self, now: Time, node: NodeId) {
         let releases = self.dormancy.release_counts.entry(node).or_default();
         *releases += 1;
         if *releases == self.settings.smp && self.detectors.remove(&node).is_some() {
             tracing::debug!(%node, "node dormant");
             // Close a connection that is still in its handshake too, as after `redial`. Its reply would find no detector.
-            self.close_all(now, |it| it.purpose() == Some(Dial::Detector(node)), || Ending::Idle);
+            self.close_all(
+                now,
+                |it| it.purpose() == Some(DialPurpose::Detector(node)),
+                || Ending::Idle,
+            );
             self.broadcast_event(now, PeerEvent::Dormant(node));
         }
     }
 
     /// On core 0: resumes monitoring `node` because a core needs it. The next tick connects to it.
-    pub(super) fn node_needed(&mut self, now: Time, node: NodeId) {
+    pub(super) fn resume_monitoring(&mut self, now: Time, node: NodeId) {
         let releases = self.dormancy.release_counts.remove(&node).expect("it was released before");
         if releases > 1 {
             self.dormancy.release_counts.insert(node, releases - 1);
@@ -97,11 +101,11 @@ impl<S: Copy + Ord> Peering<S> {
         self.nodes.get(&node).is_some_and(|peer| peer.dormant)
     }
 
-    fn send_to_core_0(&mut self, now: Time, news: PeerEvent) {
+    fn send_to_core_0(&mut self, now: Time, event: PeerEvent) {
         if self.settings.core == CoreId(0) {
-            self.handle_event(now, news);
+            self.handle_event(now, event);
         } else {
-            self.outputs.push_back(Output::Broadcast(news));
+            self.outputs.push_back(Output::Broadcast(event));
         }
     }
 }

@@ -9,9 +9,9 @@ use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::PeerHelloReply;
 
 use super::{Peering, Role};
-use crate::call::Dialer;
 use crate::detector::silence_max;
-use crate::output::{Dial, Ending, Output};
+use crate::dialer::Dialer;
+use crate::output::{DialPurpose, Ending, Output};
 
 /// The maximum bytes queued during a link's handshake. A single batch may exceed it.
 pub(super) const QUEUED_BYTES_MAX: usize = 1 << 20;
@@ -42,13 +42,13 @@ impl<S: Copy + Ord> Peering<S> {
         if let Some(socket) = link.dialer.ready_socket() {
             return Some((socket, bytes));
         }
-        let begins = link.dialer.try_start(now);
+        let should_dial = link.dialer.try_start(now);
         let fits = link.queue.is_empty() || link.queue.len() + bytes.len() <= QUEUED_BYTES_MAX;
         if fits && !link.dialer.is_down() {
             link.queue.extend(bytes);
         }
-        if begins {
-            self.dial(now, Dial::Link(to));
+        if should_dial {
+            self.dial(now, DialPurpose::Link(to));
         }
         None
     }
@@ -72,7 +72,7 @@ impl<S: Copy + Ord> Peering<S> {
         frame: &Frame<'_>,
     ) -> Result<(), Ending> {
         let reply = PeerHelloReply::parse(frame)?;
-        self.check_answer(peer.node, &reply)?;
+        self.check_hello_reply(peer.node, &reply)?;
         let known = self.nodes.get(&peer.node);
         if !known.is_some_and(|known| known.up && known.incarnation == reply.incarnation) {
             return Err(Ending::Refused(
@@ -82,7 +82,7 @@ impl<S: Copy + Ord> Peering<S> {
         tracing::debug!(core = %self.settings.core, %peer, "link out");
         let link = self.links.get_mut(&peer).expect("a link outlives its socket");
         link.dialer.mark_up(socket);
-        self.roles.insert(socket, Role::Answered(Dial::Link(peer)));
+        self.roles.insert(socket, Role::Answered(DialPurpose::Link(peer)));
         self.outputs.push_back(Output::LinkReset(peer));
         if !link.queue.is_empty() {
             self.outputs.push_back(Output::Send(socket, std::mem::take(&mut link.queue)));
@@ -109,8 +109,7 @@ impl<S: Copy + Ord> Peering<S> {
         let unused =
             self.links.take_if(|peer, link| !std::mem::take(&mut link.is_used) && peer.core != own);
         let unused: VecSet<PeerCore> = unused.into_iter().map(|(peer, _)| peer).collect();
-        let is_unused =
-            |role: Role| matches!(role.purpose(), Some(Dial::Link(peer)) if unused.contains(&peer));
+        let is_unused = |role: Role| matches!(role.purpose(), Some(DialPurpose::Link(peer)) if unused.contains(&peer));
         self.close_all(now, is_unused, || Ending::Idle);
     }
 

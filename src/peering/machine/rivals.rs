@@ -18,12 +18,13 @@ const FOREIGN_NODES_MAX: usize = 256;
 
 impl<S: Copy + Ord> Peering<S> {
     /// Stops this node if an incoming handshake shows that its cluster was founded by mistake.
-    pub(super) fn check_caller(&mut self, hello: &PeerHello) {
+    pub(super) fn check_hello_for_rival(&mut self, hello: &PeerHello) {
         if hello.wanted_node != self.settings.node {
             return;
         }
-        // Equal cluster IDs are no proof: they may be derived from settings, or this disk may be an early backup. A
-        // node that has never had peers has lost data if a peer's map is at least as new as its own.
+        // Equal cluster IDs do not prove that it is the same cluster: they may be derived from settings, or this disk
+        // may be an early backup. A node that has never had peers has lost data if a peer's map is at least as new as
+        // its own.
         let knows_more = hello.cluster == self.settings.cluster
             && self.settings.founding_config.is_some()
             && self.incarnations().is_empty()

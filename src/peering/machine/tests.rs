@@ -184,7 +184,7 @@ fn unwatched_nodes_are_connected_only_while_they_talk() {
 #[test]
 fn a_node_may_become_dormant_while_it_is_redialled() {
     let mut pair = NodePair::connected();
-    let (now, dial) = (pair.now, Dial::Detector(N2.node));
+    let (now, dial) = (pair.now, DialPurpose::Detector(N2.node));
     let is_detector = |(_, role): &(&u32, &Role)| **role == Role::Answered(dial);
     let (&old, _) = pair.nodes[0].roles.iter().find(is_detector).unwrap();
     pair.nodes[0].set_unwatched_nodes(Time(0), &[N2.node].into());

@@ -172,8 +172,11 @@ fn subsets(nodes: &[u64], count: usize) -> Vec<Vec<u64>> {
 fn cartesian_product<T: Clone>(options: &[Vec<T>]) -> Vec<Vec<T>> {
     let mut all = vec![Vec::new()];
     for option in options {
-        let pairs = all.iter().flat_map(|way: &Vec<T>| option.iter().map(move |item| (way, item)));
-        all = pairs.map(|(way, item)| [&way[..], std::slice::from_ref(item)].concat()).collect();
+        let pairs =
+            all.iter().flat_map(|prefix: &Vec<T>| option.iter().map(move |item| (prefix, item)));
+        all = pairs
+            .map(|(prefix, item)| [&prefix[..], std::slice::from_ref(item)].concat())
+            .collect();
     }
     all
 }
@@ -183,14 +186,15 @@ fn fewest_replicas_to_move(before: &[GroupInfo], nodes: &[u64], replicas: usize)
     let sets = subsets(nodes, replicas);
     let holds = |way: &[Vec<u64>], node| way.iter().filter(|set| set.contains(node)).count();
     let is_even = |way: &[Vec<u64>]| max_minus_min(nodes.iter().map(|node| holds(way, node))) <= 1;
-    let ways = cartesian_product(&vec![sets; before.len()]).into_iter().filter(|way| is_even(way));
+    let assignments =
+        cartesian_product(&vec![sets; before.len()]).into_iter().filter(|way| is_even(way));
     let moved = |way: Vec<Vec<u64>>| {
         let added = way.iter().zip(before).map(|(set, group)| {
             set.iter().filter(|&&node| !group.members.contains(&NodeId(node))).count()
         });
         added.sum::<usize>()
     };
-    ways.map(moved).min().expect("some way")
+    assignments.map(moved).min().expect("some way")
 }
 
 #[test]
@@ -239,18 +243,18 @@ fn spread_leaders_is_optimal_in_balance_and_changes() {
         }
         let members =
             |group: &GroupInfo| group.members.iter().map(|node| node.0).collect::<Vec<_>>();
-        let ways = cartesian_product(&before.iter().map(members).collect::<Vec<_>>());
+        let assignments = cartesian_product(&before.iter().map(members).collect::<Vec<_>>());
         let leaders = |groups: &[GroupInfo]| -> Vec<u64> {
             groups.iter().map(|group| group.preferred_leader.0).collect()
         };
         let former = leaders(&before);
-        let cost = |way: &Vec<u64>| {
-            let changed = way.iter().zip(&former).filter(|(a, b)| a != b).count();
-            (unevenness(way, nodes), changed)
+        let cost = |assignment: &Vec<u64>| {
+            let changed = assignment.iter().zip(&former).filter(|(a, b)| a != b).count();
+            (unevenness(assignment, nodes), changed)
         };
         let mut after = before.clone();
         spread_leaders(&mut after, &Policy::default());
-        let least = ways.iter().map(cost).min();
+        let least = assignments.iter().map(cost).min();
         assert_eq!(Some(cost(&leaders(&after))), least, "{before:?} to {after:?}");
     }
 }

@@ -83,9 +83,9 @@ pub enum CatalogueChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupStatus {
-    /// See [`Catalogue::schedule`].
+    /// The backup schedule, if any; see [`Catalogue::schedule`].
     pub schedule: Option<Schedule>,
-    /// See [`Catalogue::began_ms`].
+    /// When the schedule was first set, if it has been modified since; see [`Catalogue::began_ms`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<u64>,
     /// The time of the newest restore point in any backup.
@@ -108,13 +108,13 @@ impl Catalogue {
         let before = self.clone();
         match change {
             CatalogueChange::Schedule(schedule) => {
-                let goes_on = |it: &&Schedule| {
+                let is_continued = |it: &&Schedule| {
                     version.rules().guards_backups()
                         && schedule
                             .as_ref()
                             .is_some_and(|new| new.root_location() == it.root_location())
                 };
-                let continued = self.schedule.as_ref().filter(goes_on);
+                let continued = self.schedule.as_ref().filter(is_continued);
                 self.began_ms = continued.map(|it| self.began_ms.unwrap_or(it.since_ms));
                 self.schedule = schedule.clone().map(|it| Schedule { since_ms: now_ms, ..it });
             }

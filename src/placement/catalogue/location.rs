@@ -38,7 +38,7 @@ impl BackupName {
     pub fn parse(location: &str) -> Option<Self> {
         let name = location.trim_end_matches('/').rsplit('/').next()?;
         let (time, rest) = name.split_at_checked(TIME_PATTERN.len())?;
-        let fits = |(is, form): (u8, u8)| is == form || form == b'0' && is.is_ascii_digit();
+        let fits = |(byte, form): (u8, u8)| byte == form || form == b'0' && byte.is_ascii_digit();
         let serial = rest.strip_prefix('-').and_then(|it| {
             let (number, random) = it.split_once('-')?;
             Some((number.parse().ok()?, u32::from_str_radix(random, 16).ok()?))

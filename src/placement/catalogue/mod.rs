@@ -1,17 +1,17 @@
 //! The backup catalogue: the known backups, the backup schedule and retention.
 
-mod choice;
 mod list;
 mod location;
 mod retention;
 mod runner;
+mod selection;
 #[cfg(test)]
 mod tests;
 
-pub use self::choice::{BackupCandidates, Criteria, StoredBackup};
 pub use self::list::{
     BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, format_duration,
 };
 pub use self::location::{BackupName, has_ignored_suffix};
-pub use self::retention::Stage;
+pub use self::retention::BackupStage;
 pub use self::runner::{BackupAccess, BackupFailure, BackupRunner, RESTORING_ERROR};
+pub use self::selection::{BackupCandidates, BackupFilter, StoredBackup};

@@ -13,7 +13,7 @@ use super::{BackupEntry, Catalogue, CatalogueChange, Schedule};
 /// The lifecycle stage of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Stage {
+pub enum BackupStage {
     /// The backup is in progress, or its node failed while taking it.
     Running,
     /// The backup has a restore point.
@@ -24,18 +24,18 @@ pub enum Stage {
 
 impl BackupEntry {
     /// Returns the backup's lifecycle stage. An entry with a size but no restore point (`cut_ms`) awaits deletion.
-    pub const fn stage(&self) -> Stage {
+    pub const fn stage(&self) -> BackupStage {
         match (self.cut_ms, self.bytes) {
-            (Some(_), _) => Stage::Complete,
-            (None, 0) => Stage::Running,
-            (None, _) => Stage::Discarded,
+            (Some(_), _) => BackupStage::Complete,
+            (None, 0) => BackupStage::Running,
+            (None, _) => BackupStage::Discarded,
         }
     }
 
     /// Whether this is a scheduled backup that was completely read back after it was taken.
     pub fn is_verified(&self) -> bool {
         let has_serial = BackupName::parse(&self.location).is_some_and(|it| it.serial.is_some());
-        self.node.is_some() && self.stage() == Stage::Complete && has_serial
+        self.node.is_some() && self.stage() == BackupStage::Complete && has_serial
     }
 }
 
@@ -62,7 +62,7 @@ impl Catalogue {
 
     /// Returns the current schedule's complete backups, newest first.
     pub(crate) fn complete_backups(&self) -> impl Iterator<Item = &BackupEntry> {
-        self.scheduled().filter(|it| it.stage() == Stage::Complete)
+        self.scheduled().filter(|it| it.stage() == BackupStage::Complete)
     }
 
     /// Returns the backups that newer ones supersede, newest first. `exists` says whether a complete one counts as kept.
@@ -80,9 +80,9 @@ impl Catalogue {
             let is_surplus = verified >= keep
                 && complete >= keep_s / every_s.max(1)
                 && entry.begun_ms.saturating_add(1_000 * u64::from(keep_s)) <= newest_ms;
-            if verified > 0 && (is_surplus || entry.stage() != Stage::Complete) {
+            if verified > 0 && (is_surplus || entry.stage() != BackupStage::Complete) {
                 expired.push(entry);
-            } else if entry.stage() == Stage::Complete && exists(entry) {
+            } else if entry.stage() == BackupStage::Complete && exists(entry) {
                 complete += 1;
                 verified += u32::from(entry.is_verified());
                 newest_ms = newest_ms.max(entry.begun_ms);
@@ -96,15 +96,19 @@ impl Catalogue {
         let CatalogueChange::Note(note) = change else { return true };
         let Some(known) = self.find(&note.location) else {
             let is_ours = self.schedule.as_ref().is_some_and(|it| it.owns_location(&note.location));
-            return note.node.is_none() || is_ours && note.stage() == Stage::Running;
+            return note.node.is_none() || is_ours && note.stage() == BackupStage::Running;
         };
         let is_expired = || self.expired_backups(|_| true).contains(&known);
         match (known.stage(), note.stage()) {
-            _ if note.node.is_none() => known.node.is_none() || known.stage() == Stage::Complete,
+            _ if note.node.is_none() => {
+                known.node.is_none() || known.stage() == BackupStage::Complete
+            }
             _ if known.node.is_none() => false,
-            (Stage::Running, Stage::Complete) => note.node == known.node,
-            (Stage::Running, Stage::Discarded) => is_expired(),
-            (Stage::Complete, Stage::Discarded) => note.bytes < known.bytes || is_expired(),
+            (BackupStage::Running, BackupStage::Complete) => note.node == known.node,
+            (BackupStage::Running, BackupStage::Discarded) => is_expired(),
+            (BackupStage::Complete, BackupStage::Discarded) => {
+                note.bytes < known.bytes || is_expired()
+            }
             _ => false,
         }
     }

@@ -10,8 +10,8 @@ use sunstar_base::NodeId;
 
 use super::list::KEPT_BACKUPS_MAX;
 use super::location::{check_root, has_ignored_suffix, is_directory};
-use super::{BackupEntry, Catalogue, CatalogueChange, Schedule, Stage};
-use crate::Tasks;
+use super::{BackupEntry, BackupStage, Catalogue, CatalogueChange, Schedule};
+use crate::NodeTasks;
 
 /// The error message for a backup attempted during an unfinished restore.
 pub const RESTORING_ERROR: &str = "the cluster holds only a part of a restore, so no backup is taken or deleted; \
@@ -49,7 +49,7 @@ pub trait BackupAccess {
 pub struct BackupFailure {
     /// The error message, including the remedy.
     pub cause: String,
-    /// See [`BackupWork::misses_backups`](crate::BackupWork::misses_backups).
+    /// Whether earlier backups are missing; see [`BackupWork::misses_backups`](crate::BackupWork::misses_backups).
     pub misses_backups: bool,
 }
 
@@ -80,56 +80,56 @@ impl<'a> BackupRunner<'a> {
         Self { node, backup_io }
     }
 
-    /// Takes a backup if `chores` asks for one, and deletes expired backups.
+    /// Takes a backup if `tasks` asks for one, and deletes expired backups.
     ///
     /// # Errors
     /// If the shard master or the store fails, or the store lacks the backups that are listed.
-    pub fn run(&mut self, chores: &Tasks) -> Result<(), BackupFailure> {
-        let mut survey = self.scan_store()?;
-        let Some(Schedule { to, .. }) = survey.catalogue.schedule.clone() else { return Ok(()) };
+    pub fn run(&mut self, tasks: &NodeTasks) -> Result<(), BackupFailure> {
+        let mut scan = self.scan_store()?;
+        let Some(Schedule { to, .. }) = scan.catalogue.schedule.clone() else { return Ok(()) };
         check_root(&to)?;
         if is_directory(&to) {
-            self.check_mounted(&survey, &to, chores.doubts_directory)?;
+            self.check_mounted(&scan, &to, tasks.doubts_directory)?;
         }
-        let taken = chores.back_up.as_ref().map(|_| self.back_up(&survey, &to)).transpose();
+        let taken = tasks.back_up.as_ref().map(|_| self.back_up(&scan, &to)).transpose();
         if let Ok(Some(_)) = taken {
-            survey = self.scan_store()?;
+            scan = self.scan_store()?;
         }
         // Prune even if the backup failed, because a shorter retention may free the space that it needed.
-        let pruned = self.prune(&survey, taken.as_ref().ok().and_then(Option::as_deref));
+        let pruned = self.prune(&scan, taken.as_ref().ok().and_then(Option::as_deref));
         taken.and(pruned)?;
         // An inaccessible old backup is reported last, so that it does not prevent a new one.
-        survey.check_no_errors()
+        scan.check_no_errors()
     }
 
     /// Looks up every scheduled backup in the store, and corrects the catalogue where they disagree.
     fn scan_store(&mut self) -> Result<StoreScan, String> {
-        let mut survey = StoreScan {
+        let mut scan = StoreScan {
             catalogue: self.backup_io.catalogue()?,
             sizes: BTreeMap::new(),
             errors: Vec::new(),
         };
-        for entry in survey.catalogue.scheduled() {
+        for entry in scan.catalogue.scheduled() {
             match self.stored_size(entry) {
-                Ok(size) => _ = survey.sizes.insert(entry.location.clone(), size),
-                Err(cause) => survey.errors.push(cause),
+                Ok(size) => _ = scan.sizes.insert(entry.location.clone(), size),
+                Err(cause) => scan.errors.push(cause),
             }
-            if survey.errors.len() >= SCAN_ERRORS_MAX {
+            if scan.errors.len() >= SCAN_ERRORS_MAX {
                 break;
             }
         }
-        for entry in survey.catalogue.backups.iter().filter(|it| it.node.is_some()) {
+        for entry in scan.catalogue.backups.iter().filter(|it| it.node.is_some()) {
             if has_ignored_suffix(&entry.location) {
                 self.remove(entry, "shares its location with others, and is listed no longer")?;
             }
         }
-        for entry in survey.catalogue.complete_backups().filter(|it| survey.has_size(it)) {
-            match survey.size(entry) {
-                0 if self.is_deleted(&survey, entry)? => {
+        for entry in scan.catalogue.complete_backups().filter(|it| scan.has_size(it)) {
+            match scan.size(entry) {
+                0 if self.is_deleted(&scan, entry)? => {
                     self.remove(entry, "is gone from the store")?;
                 }
                 0 => {}
-                size if size < entry.bytes && survey.keeps_all_backups() => {
+                size if size < entry.bytes && scan.keeps_all_backups() => {
                     self.remove(entry, "has lost parts, and is listed no longer")?;
                 }
                 size if size < entry.bytes => {
@@ -143,20 +143,20 @@ impl<'a> BackupRunner<'a> {
             }
         }
         // Ignore backups that other nodes deleted or added during the scan, so that they do not count as missing.
-        let looked_for = std::mem::replace(&mut survey.catalogue, self.backup_io.catalogue()?);
-        let was_so = |it: &BackupEntry| looked_for.find(&it.location).map(BackupEntry::stage);
-        survey
-            .catalogue
-            .backups
-            .retain(|it| it.stage() == Stage::Discarded || was_so(it) == Some(it.stage()));
-        Ok(survey)
+        let looked_for = std::mem::replace(&mut scan.catalogue, self.backup_io.catalogue()?);
+        let earlier_stage =
+            |it: &BackupEntry| looked_for.find(&it.location).map(BackupEntry::stage);
+        scan.catalogue.backups.retain(|it| {
+            it.stage() == BackupStage::Discarded || earlier_stage(it) == Some(it.stage())
+        });
+        Ok(scan)
     }
 
     /// Returns a backup's stored size. One short listing does not prove that files are lost: verification must fail
     /// too, and a second listing must agree.
     fn stored_size(&mut self, entry: &BackupEntry) -> Result<u64, String> {
         let size = self.backup_io.size(&entry.location)?;
-        if entry.stage() != Stage::Complete || !(1..entry.bytes).contains(&size) {
+        if entry.stage() != BackupStage::Complete || !(1..entry.bytes).contains(&size) {
             return Ok(size);
         }
         match self.backup_io.verify(&entry.location)? {
@@ -166,13 +166,13 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Whether a backup that was not found is really deleted, rather than on another node's disk or an unmounted share.
-    fn is_deleted(&mut self, survey: &StoreScan, entry: &BackupEntry) -> Result<bool, String> {
-        let is_beside = |it: &&BackupEntry| {
+    fn is_deleted(&mut self, scan: &StoreScan, entry: &BackupEntry) -> Result<bool, String> {
+        let is_sibling = |it: &&BackupEntry| {
             !is_directory(&entry.location)
                 || it.node == entry.node
                 || entry.node == Some(self.node) && it.begun_ms < entry.begun_ms
         };
-        let Some(neighbour) = survey.intact_backups().find(is_beside) else { return Ok(false) };
+        let Some(neighbour) = scan.intact_backups().find(is_sibling) else { return Ok(false) };
         Ok(self.backup_io.size(&entry.location)? == 0
             && self.backup_io.size(&neighbour.location)? > 0)
     }
@@ -181,21 +181,21 @@ impl<'a> BackupRunner<'a> {
     /// own disk, and be hidden once the share is mounted again.
     fn check_mounted(
         &self,
-        survey: &StoreScan,
+        scan: &StoreScan,
         root: &str,
         doubts: bool,
     ) -> Result<(), BackupFailure> {
         let is_own = |it: &&BackupEntry| it.node == Some(self.node);
-        let own = survey.catalogue.complete_backups().find(is_own);
+        let own = scan.catalogue.complete_backups().find(is_own);
         let missing = match own {
-            Some(_) if survey.intact_backups().any(|it| is_own(&it)) => None,
-            None if doubts && survey.intact_backups().next().is_none() => {
-                survey.catalogue.complete_backups().next()
+            Some(_) if scan.intact_backups().any(|it| is_own(&it)) => None,
+            None if doubts && scan.intact_backups().next().is_none() => {
+                scan.catalogue.complete_backups().next()
             }
             own => own,
         };
         let Some(BackupEntry { location, .. }) = missing else { return Ok(()) };
-        survey.check_no_errors()?;
+        scan.check_no_errors()?;
         let cause = format!(
             "{location} is gone: mount {root} again or, if it was emptied, run `sunstar ctl backups unschedule` and set \
              the schedule anew"
@@ -204,14 +204,14 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Takes a backup and returns its location. It is listed before any file is written, so a crash orphans no files.
-    fn back_up(&mut self, survey: &StoreScan, root: &str) -> Result<String, String> {
+    fn back_up(&mut self, scan: &StoreScan, root: &str) -> Result<String, String> {
         self.check_not_restoring()?;
         let (location, node) = (self.backup_io.name(root)?, Some(self.node));
         let entry = BackupEntry { location: location.clone(), node, ..BackupEntry::default() };
         if !self.record_entry(entry.clone())? {
             return Err("the schedule has changed while a backup began".to_owned());
         }
-        let earlier = survey.intact_backups().next().map(|it| it.location.as_str());
+        let earlier = scan.intact_backups().next().map(|it| it.location.as_str());
         let cause = match self.create_backup(&location, earlier) {
             Ok((cut_ms, bytes)) => {
                 if self.record_entry(BackupEntry {
@@ -243,31 +243,31 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Deletes expired backups. `fresh` is the backup that this node has just taken and verified.
-    fn prune(&mut self, survey: &StoreScan, fresh: Option<&str>) -> Result<(), String> {
-        let Some(successor) = survey.intact_backups().next() else { return Ok(()) };
+    fn prune(&mut self, scan: &StoreScan, fresh: Option<&str>) -> Result<(), String> {
+        let Some(successor) = scan.intact_backups().next() else { return Ok(()) };
         // Newer backups that were not found are on other nodes' disks, and those nodes manage them.
         let exists = |it: &BackupEntry| {
-            survey.size(it) == it.bytes
+            scan.size(it) == it.bytes
                 || it.begun_ms > successor.begun_ms
                     && it.node != Some(self.node)
-                    && survey.has_size(it)
+                    && scan.has_size(it)
         };
         let earlier: Vec<_> =
-            survey.catalogue.scheduled().skip_while(|it| *it != successor).skip(1).collect();
-        let mut expired = survey.catalogue.expired_backups(exists);
-        expired.retain(|it| earlier.contains(it) && self.can_access(survey, it));
+            scan.catalogue.scheduled().skip_while(|it| *it != successor).skip(1).collect();
+        let mut expired = scan.catalogue.expired_backups(exists);
+        expired.retain(|it| earlier.contains(it) && self.can_access(scan, it));
         if !expired.is_empty() && fresh != Some(&successor.location) {
             self.verify_backup(&successor.location)?;
         }
         for entry in expired.into_iter().rev() {
             self.check_not_restoring()?;
             self.check_exists(Some(&successor.location))?;
-            if self.mark_discarded(entry, entry.bytes.max(survey.size(entry)))? {
+            if self.mark_discarded(entry, entry.bytes.max(scan.size(entry)))? {
                 self.delete(entry, Some(&successor.location))?;
             }
         }
-        if survey.keeps_all_backups() {
-            for entry in survey.catalogue.complete_backups().skip(KEPT_BACKUPS_MAX as usize) {
+        if scan.keeps_all_backups() {
+            for entry in scan.catalogue.complete_backups().skip(KEPT_BACKUPS_MAX as usize) {
                 self.remove(entry, "is kept, but listed no longer")?;
             }
         }
@@ -275,11 +275,11 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Whether this node has access to the storage that holds the backup `entry`.
-    fn can_access(&self, survey: &StoreScan, entry: &BackupEntry) -> bool {
+    fn can_access(&self, scan: &StoreScan, entry: &BackupEntry) -> bool {
         let shares_store = !is_directory(&entry.location)
             || entry.node == Some(self.node)
-            || survey.intact_backups().any(|it| it.node == entry.node);
-        survey.size(entry) > 0 || shares_store && entry.stage() != Stage::Complete
+            || scan.intact_backups().any(|it| it.node == entry.node);
+        scan.size(entry) > 0 || shares_store && entry.stage() != BackupStage::Complete
     }
 
     /// Marks a backup as discarded and assigns it to this node, which can access its files. Returns whether that worked.

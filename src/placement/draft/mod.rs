@@ -315,15 +315,15 @@ impl MapDraft {
         // An operator may choose any node that is not draining, even one that was replaced after a failure.
         let nodes = self.map.nodes.iter().map(|node| node.id);
         let mut hosts: Vec<_> = nodes.filter(|node| !self.map.draining.contains(node)).collect();
-        let can_be = members.iter().all(|member| hosts.contains(member)) && !members.is_empty();
+        let is_valid = members.iter().all(|member| hosts.contains(member)) && !members.is_empty();
         hosts.retain(|host| members.contains(host));
         let epoch = self.map.epoch + 1;
         let info = self.map.groups.iter_mut().find(|info| info.id == group).expect("it is listed");
-        if info.members_epoch != since || can_be && info.members == hosts {
+        if info.members_epoch != since || is_valid && info.members == hosts {
             return Err(Refusal::NoChange);
         }
         info.members = hosts;
-        if can_be {
+        if is_valid {
             spread_leaders(&mut self.map.groups, &self.policy);
             place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
             self.reconfigured_group = Some(group);

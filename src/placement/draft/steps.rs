@@ -28,7 +28,7 @@ impl MapDraft {
             let info = self.map.group(group).filter(|_| group.lane() == 0);
             info.ok_or(Refusal::UnknownGroup(group))?;
             insert_or_remove(&mut self.policy.pinned, group, is_pinned);
-            // The lanes of a pinned group keep their manually chosen leaders.
+            // A pinned multi-leader group keeps the manually chosen leaders of its lanes.
             self.policy.handled.retain(|it| it.base() != group || is_pinned && it.lane() > 0);
         }
         if let Some(replicas) = change.settings.replicas {
@@ -62,7 +62,7 @@ impl MapDraft {
         let (wanted, nodes) = (usize::from(replicas), self.eligible_nodes().len());
         let lanes = self.map.lanes.iter().map(|it| it.id.lane() as usize + 1).max().unwrap_or(1);
         if !REPLICA_COUNTS.contains(&replicas) || wanted > nodes {
-            Err(Refusal::Replicas { replicas: wanted, nodes })
+            Err(Refusal::InvalidReplicaCount { replicas: wanted, nodes })
         } else if lanes > wanted {
             Err(Refusal::TooManyLanes { lanes, replicas: wanted })
         } else {
@@ -130,7 +130,7 @@ impl MapDraft {
         runs: &[(u16, u16)],
     ) -> Result<(), Refusal> {
         let stays = self.map.active_groups().any(|it| it.id == to);
-        if !stays || self.policy.is_fixed(from) || self.policy.is_fixed(to) {
+        if !stays || self.policy.skips_balancing(from) || self.policy.skips_balancing(to) {
             return Err(Refusal::NoChange);
         }
         for &(first, last) in runs {
@@ -145,8 +145,8 @@ impl MapDraft {
 
     pub(super) fn check_members(&self, members: &[NodeId]) -> Result<(), Refusal> {
         let is_listed = |node: &NodeId| self.map.node(*node).is_some();
-        let is_sound = members.is_sorted_by(|a, b| a < b) && members.iter().all(is_listed);
-        if is_sound && !members.is_empty() { Ok(()) } else { Err(Refusal::NoChange) }
+        let is_valid = members.is_sorted_by(|a, b| a < b) && members.iter().all(is_listed);
+        if is_valid && !members.is_empty() { Ok(()) } else { Err(Refusal::NoChange) }
     }
 
     /// Replaces only the leaders that have become ineligible, to keep an automatic step small.

@@ -40,7 +40,7 @@ fn history_describes_each_change() {
     master.apply(&join(1, 1), WallTime(5)).expect("accepted");
     master.apply(&Command::Leave { groups: vec![GroupId(1)] }, WallTime(7)).expect("accepted");
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
-    let told: Vec<_> = master
+    let descriptions: Vec<_> = master
         .history()
         .map(|change| (change.epoch, change.at.0, change.reason.to_string(), change.moved_slots()))
         .collect();
@@ -49,7 +49,7 @@ fn history_describes_each_change() {
         (3, 7, "leave g1".to_owned(), 5462),
         (4, 9, "drain n2".to_owned(), 0),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(descriptions, expected);
     assert_eq!(master.map_at(1), Some(first));
 }
 
@@ -69,7 +69,7 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         next_group: master.next_group(),
     };
     assert_eq!(Master::from_parts(parts.clone()).as_ref(), Ok(&master));
-    let harms: [fn(&mut Vec<Change>); 9] = [
+    let corruptions: [fn(&mut Vec<Change>); 9] = [
         |history| history[0].epoch += 1,
         |history| drop(history.pop()),
         |history| history[0].ranges[0].2 = GroupId(9),
@@ -80,9 +80,9 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         |history| history[0].groups.new.push(GroupId(8)),
         |history| history[1].drain_diff.push(NodeId(8)),
     ];
-    for (place, harm) in harms.into_iter().enumerate() {
+    for (place, corrupt) in corruptions.into_iter().enumerate() {
         let mut parts = parts.clone();
-        harm(&mut parts.history);
+        corrupt(&mut parts.history);
         let refused = Master::from_parts(parts);
         assert!(matches!(refused, Err(PlacementError::InvalidHistory(_))), "{place}: {refused:?}");
     }

@@ -69,7 +69,7 @@ fn leaders_of_new_groups_are_spread_over_cores() {
     }
 }
 
-/// Returns the preferred leader of each lane of g1.
+/// Returns the preferred leader of each lane of the multi-leader group 1.
 fn lane_leaders(master: &Master) -> Vec<u64> {
     let map = master.latest();
     map.lanes_of(GroupId(1))
@@ -378,8 +378,8 @@ fn commands_are_idempotent() {
         Command::RemoveNode(NodeId(1)),
     ] {
         let result = apply(&mut master, &command);
-        let so_already = matches!(&command, Command::Leave { groups } if groups.len() == 1);
-        assert_eq!(result.is_ok(), !so_already, "{command:?}: {result:?}");
+        let already_holds = matches!(&command, Command::Leave { groups } if groups.len() == 1);
+        assert_eq!(result.is_ok(), !already_holds, "{command:?}: {result:?}");
         let before = master.clone();
         assert_eq!(apply(&mut master, &command), Err(Refusal::NoChange), "{command:?}");
         assert_eq!(master, before, "{command:?}");

@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
 
 use super::capacity::{Stats, Utilization};
-use super::check::{Initiator, Violation, check_safety};
 use super::evacuation;
-use super::refit::{PlacementOptions, improve_placement};
+use super::replica_placer::{PlacementOptions, improve_placement};
+use super::safety_check::{Initiator, SafetyViolation, check_safety};
 use crate::balance::assign_evenly;
 use crate::draft::MapDraft;
 use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, Step};
 
 /// The shard master's state as its leader sees it, with the whole log applied.
 #[derive(Clone, Copy, Debug)]
-pub struct View<'a> {
+pub struct MasterView<'a> {
     /// The shard master's state machine.
     pub master: &'a Master,
     /// The cluster version under which the next log entry is applied.
@@ -30,47 +30,47 @@ pub struct View<'a> {
 pub(super) struct AdjustedCommand {
     pub(super) command: Command,
     pub(super) new_state: MapDraft,
-    pub(super) check_result: Result<(), Violation>,
+    pub(super) check_result: Result<(), SafetyViolation>,
 }
 
 /// Adapts a command to group sizes and node health, if the cluster version allows. Invalid commands stay unchanged.
 pub(super) fn adjust_command(
-    facts: &Stats,
-    seat: View<'_>,
+    stats: &Stats,
+    view: MasterView<'_>,
     command: Command,
-    author: Initiator,
+    initiator: Initiator,
 ) -> AdjustedCommand {
-    let (master, amends) = (seat.master, seat.version.rules().amends_placements());
+    let (master, amends) = (view.master, view.version.rules().amends_placements());
     let fitted = |command: Command, after: MapDraft| {
-        let check_result = check_safety(facts, master, &after, author);
+        let check_result = check_safety(stats, master, &after, initiator);
         AdjustedCommand { command, new_state: after, check_result }
     };
     if let Command::Arrange(layout) = command
         && amends
-        && let Some(after) = gather_in_one_group(facts, master, layout)
+        && let Some(after) = gather_in_one_group(stats, master, layout)
     {
-        return fitted(arrange_command(master, command, &after), after);
+        return fitted(amend_layout_command(master, command, &after), after);
     }
     let mut plain = master.working_copy();
     if plain.apply(&command).is_err() {
         return fitted(command, master.working_copy());
     }
-    if !amends || !uses_count_placement(&command) {
+    if !amends || !places_by_count(&command) {
         return fitted(command, plain);
     }
     let moves_empty_groups = !matches!(command, Command::Move { .. });
-    let avoiding = avoid_quorumless_groups(facts, master, &plain).filter(|_| moves_empty_groups);
+    let avoiding = avoid_quorumless_groups(stats, master, &plain).filter(|_| moves_empty_groups);
     let refitted = |may_defer_drain| {
         let chosen = avoiding.as_ref().unwrap_or(&plain);
         let after = improve_placement(
-            facts,
+            stats,
             master,
             chosen,
             PlacementOptions { moves_empty_groups, may_defer_drain },
         );
         let command = match MapAmendment::from_diff(&plain.map, &after.map) {
             Some(_) if matches!(command, Command::Arrange(_)) => {
-                arrange_command(master, command.clone(), &after)
+                amend_layout_command(master, command.clone(), &after)
             }
             amendment => command.clone().with_amendment(amendment),
         };
@@ -83,13 +83,13 @@ pub(super) fn adjust_command(
     let deferred = refitted(true);
     let would_end = || {
         !matches!(command, Command::Drain(_))
-            || evacuation::would_finish_drain(facts, &deferred.new_state)
+            || evacuation::would_finish_drain(stats, &deferred.new_state)
     };
     if deferred.check_result.is_ok() && would_end() { deferred } else { at_once }
 }
 
 /// Returns the `Arrange` command, amended so that it produces the map `after`.
-fn arrange_command(master: &Master, command: Command, after: &MapDraft) -> Command {
+fn amend_layout_command(master: &Master, command: Command, after: &MapDraft) -> Command {
     match MapAmendment::from_diff(master.latest(), &after.map) {
         // No slot needs to move, so return a command that is rejected as `NoChange`. The original one might move slots.
         None => Command::Arrange(Layout::Manual),
@@ -97,11 +97,11 @@ fn arrange_command(master: &Master, command: Command, after: &MapDraft) -> Comma
     }
 }
 
-/// If `plain` gives slots to groups without a majority, returns a copy that spreads them over the other owners.
-fn avoid_quorumless_groups(facts: &Stats, master: &Master, plain: &MapDraft) -> Option<MapDraft> {
-    let (stranded, others): (Vec<_>, Vec<_>) =
-        plain.map.owning_groups().into_iter().partition(|it| facts.quorumless.contains(it));
-    (!stranded.is_empty() && !others.is_empty()).then(|| {
+/// If the draft map `plain` gives slots to groups without a majority, returns a copy that uses only its other owners.
+fn avoid_quorumless_groups(stats: &Stats, master: &Master, plain: &MapDraft) -> Option<MapDraft> {
+    let (quorumless, others): (Vec<_>, Vec<_>) =
+        plain.map.owning_groups().into_iter().partition(|it| stats.quorumless_groups.contains(it));
+    (!quorumless.is_empty() && !others.is_empty()).then(|| {
         let mut draft = plain.clone();
         draft.map.owners_mut().copy_from_slice(master.latest().owners());
         assign_evenly(draft.map.owners_mut(), &others);
@@ -111,17 +111,17 @@ fn avoid_quorumless_groups(facts: &Stats, master: &Master, plain: &MapDraft) -> 
 
 /// Returns the command to log for an automatic step, unless the step fails the safety check.
 pub(super) fn admit_step(
-    facts: &Stats,
-    seat: View<'_>,
+    stats: &Stats,
+    view: MasterView<'_>,
     command: Command,
-) -> Result<Command, Violation> {
+) -> Result<Command, SafetyViolation> {
     let AdjustedCommand { command, check_result, .. } =
-        adjust_command(facts, seat, command, Initiator::Cluster);
+        adjust_command(stats, view, command, Initiator::Cluster);
     check_result.map(|()| command)
 }
 
 /// Whether the command places replicas or slots by counts alone, rather than naming their destinations.
-fn uses_count_placement(command: &Command) -> bool {
+fn places_by_count(command: &Command) -> bool {
     match command {
         Command::Take(Step { action, .. }) => matches!(action, Action::ReinstateNode(_)),
         Command::SetMembers { .. } | Command::SetLeader { .. } | Command::Amended(..) => false,
@@ -131,7 +131,7 @@ fn uses_count_placement(command: &Command) -> bool {
 
 /// Puts all slots in one group, if `layout` asks for that and they fit. Unless the layout is pinned, the result must
 /// not be so full that the balancer would spread the slots again.
-fn gather_in_one_group(facts: &Stats, master: &Master, layout: Layout) -> Option<MapDraft> {
+fn gather_in_one_group(stats: &Stats, master: &Master, layout: Layout) -> Option<MapDraft> {
     let map = master.latest();
     let is_new = layout == Layout::New && map.has_initial_owners();
     if !is_new && !matches!(layout, Layout::Gathered | Layout::Pinned) {
@@ -139,7 +139,9 @@ fn gather_in_one_group(facts: &Stats, master: &Master, layout: Layout) -> Option
     }
     let (counts, mut groups): (_, Vec<&GroupInfo>) =
         (map.slot_counts(), map.active_groups().collect());
-    let up = |group: &GroupInfo| group.members.iter().filter(|it| !facts.down.contains(it)).count();
+    let up = |group: &GroupInfo| {
+        group.members.iter().filter(|it| !stats.down_nodes.contains(it)).count()
+    };
     // Prefer a group that already owns most or some slots, because fewer have to move.
     let halves = |group: &GroupInfo| counts.get(&group.id).map(|it| it.div_ceil(SLOT_COUNT / 2));
     groups.sort_by_key(|group| Reverse((up(group), halves(group))));
@@ -147,15 +149,16 @@ fn gather_in_one_group(facts: &Stats, master: &Master, layout: Layout) -> Option
         let mut draft = master.working_copy();
         draft.map.owners_mut().fill(group.id);
         draft.map.layout = layout;
-        let bytes = facts.sizes.by_group(&draft.map)[&group.id];
+        let bytes = stats.sizes.by_group(&draft.map)[&group.id];
         let would_stay = layout == Layout::Pinned
             || map.nodes.len() == group.members.len()
             || group
                 .members
                 .iter()
-                .all(|&node| facts.utilization(node, bytes) <= Utilization::HALF);
+                .all(|&node| stats.utilization(node, bytes) <= Utilization::HALF);
         // If the data's size is unknown, do not assume that it needs several groups. The caller reports the unknown size.
-        let verdict = check_safety(facts, master, &draft, Initiator::Operator);
-        (would_stay && matches!(verdict, Ok(()) | Err(Violation::UnknownSize(_)))).then_some(draft)
+        let verdict = check_safety(stats, master, &draft, Initiator::Operator);
+        (would_stay && matches!(verdict, Ok(()) | Err(SafetyViolation::UnknownSize(_))))
+            .then_some(draft)
     })
 }

@@ -4,69 +4,72 @@ use std::collections::BTreeMap;
 
 use sunstar_base::NodeId;
 
-use super::cluster_state::{Health, PlanInput};
+use super::plan_input::{NodeHealth, PlanInput};
 use super::report::BackupWork;
-use crate::Tasks;
+use crate::NodeTasks;
 
 /// The retry delays of a failed backup in seconds: on any node, and on the same node. Capped at the backup period.
 const BACKUP_RETRY_S: u64 = 10;
 const SAME_NODE_RETRY_S: u64 = 60;
 
-fn backup_workers<'a>(situation: &PlanInput<'a>) -> Vec<(NodeId, &'a BackupWork)> {
-    let work = |(&node, health): (&NodeId, &Health<'a>)| {
-        if let Health::Up(_, state) = *health { Some((node, &state.backup)) } else { None }
+fn backup_workers<'a>(input: &PlanInput<'a>) -> Vec<(NodeId, &'a BackupWork)> {
+    let work = |(&node, health): (&NodeId, &NodeHealth<'a>)| {
+        if let NodeHealth::Up(_, state) = *health { Some((node, &state.backup)) } else { None }
     };
-    situation.health.iter().filter_map(work).collect()
+    input.health.iter().filter_map(work).collect()
 }
 
 /// Returns the seconds since a node's backup work failed, unless a backup has succeeded since.
-fn seconds_since_failure(situation: &PlanInput<'_>, work: &BackupWork) -> Option<u64> {
-    let success_ms = situation.view.master.catalogue().last_success_ms();
+fn seconds_since_failure(input: &PlanInput<'_>, work: &BackupWork) -> Option<u64> {
+    let success_ms = input.view.master.catalogue().last_success_ms();
     let (_, ago_s) = work.failure.as_ref()?;
-    ((situation.now.0 / 1_000).saturating_sub(1_000 * ago_s) >= success_ms).then_some(*ago_s)
+    ((input.now.0 / 1_000).saturating_sub(1_000 * ago_s) >= success_ms).then_some(*ago_s)
 }
 
 /// Why the schedule's last attempt failed, if it did.
-pub(super) fn last_failure(situation: &PlanInput<'_>) -> Option<String> {
-    situation.view.master.catalogue().schedule.as_ref()?;
-    let failed = backup_workers(situation).into_iter().filter_map(|(node, work)| {
-        Some((seconds_since_failure(situation, work)?, node, &work.failure.as_ref()?.0))
+pub(super) fn last_failure(input: &PlanInput<'_>) -> Option<String> {
+    input.view.master.catalogue().schedule.as_ref()?;
+    let failed = backup_workers(input).into_iter().filter_map(|(node, work)| {
+        Some((seconds_since_failure(input, work)?, node, &work.failure.as_ref()?.0))
     });
     failed.min().map(|(_, node, cause)| format!("the schedule of backups fails on {node}: {cause}"))
 }
 
 /// Assigns backup tasks to nodes. The same node keeps taking the backups while it succeeds: it would notice an
 /// unmounted share, and a directory that is not shared then has all backups.
-pub(super) fn assign_tasks(situation: &PlanInput<'_>) -> BTreeMap<NodeId, Tasks> {
-    let (catalogue, mut workers) = (situation.view.master.catalogue(), backup_workers(situation));
+pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks> {
+    let (catalogue, mut workers) = (input.view.master.catalogue(), backup_workers(input));
     let Some(schedule) = &catalogue.schedule else { return BTreeMap::new() };
-    let is_rested = |work, seconds: u64| {
-        seconds_since_failure(situation, work)
+    let may_retry = |work, seconds: u64| {
+        seconds_since_failure(input, work)
             .is_none_or(|it| it >= seconds.min(schedule.every_s.into()))
     };
-    if workers.iter().any(|(_, work)| work.is_busy || !is_rested(work, BACKUP_RETRY_S)) {
+    if workers.iter().any(|(_, work)| work.is_busy || !may_retry(work, BACKUP_RETRY_S)) {
         return BTreeMap::new();
     }
     let doubts_directory = workers.iter().any(|(_, work)| work.misses_backups);
-    workers.retain(|(_, work)| work.verifies && is_rested(work, SAME_NODE_RETRY_S));
+    workers.retain(|(_, work)| work.verifies && may_retry(work, SAME_NODE_RETRY_S));
     let last = catalogue.complete_backups().next().and_then(|it| it.node);
     let tidy = Some(catalogue.last_success_ms());
-    let is_untidy = |&&(node, work): &&(NodeId, &BackupWork)| {
+    let needs_pruning = |&&(node, work): &&(NodeId, &BackupWork)| {
         Some(node) != last
             && work.tidied != tidy
             && catalogue.scheduled().any(|it| it.node == Some(node))
     };
-    let untidy = workers.iter().filter(is_untidy);
-    let mut chores: BTreeMap<_, _> =
-        untidy.map(|it| (it.0, Tasks { tidy, ..Tasks::default() })).collect();
+    let to_prune = workers.iter().filter(needs_pruning);
+    let mut tasks: BTreeMap<_, _> =
+        to_prune.map(|it| (it.0, NodeTasks { tidy, ..NodeTasks::default() })).collect();
     let rank = |&&(node, work): &&(NodeId, _)| {
-        (seconds_since_failure(situation, work).unwrap_or(u64::MAX), Some(node) == last)
+        (seconds_since_failure(input, work).unwrap_or(u64::MAX), Some(node) == last)
     };
-    if let Some(to) = catalogue.location_if_due(situation.now.0 / 1_000)
-        && let Some(&(taker, _)) = workers.iter().rev().max_by_key(rank)
+    if let Some(to) = catalogue.location_if_due(input.now.0 / 1_000)
+        && let Some(&(backup_node, _)) = workers.iter().rev().max_by_key(rank)
     {
         let back_up = Some(to.to_owned());
-        chores.insert(taker, Tasks { back_up, doubts_directory, tidy, ..Tasks::default() });
+        tasks.insert(
+            backup_node,
+            NodeTasks { back_up, doubts_directory, tidy, ..NodeTasks::default() },
+        );
     }
-    chores
+    tasks
 }

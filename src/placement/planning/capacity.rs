@@ -32,16 +32,17 @@ pub(super) struct Stats {
     pub(super) capacities: BTreeMap<NodeId, Capacity>,
     /// The sizes of each node's replicas that are not in the map: learners, and replicas awaiting deletion.
     pub(super) leftover_sizes: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
-    pub(super) down: BTreeSet<NodeId>,
+    pub(super) down_nodes: BTreeSet<NodeId>,
     /// The groups that own no slots and have no majority. Slots that they were given would be unavailable.
-    pub(super) quorumless: BTreeSet<GroupId>,
+    pub(super) quorumless_groups: BTreeSet<GroupId>,
 }
 
 impl Capacity {
     pub(super) fn new(state: &NodeState, evictable: &EvictionEstimate) -> Self {
         let whole = state.memory.min(if state.maxmemory == 0 { u64::MAX } else { state.maxmemory });
-        let beside = if state.evicts { evictable.min_bytes(whole / 100 * FULL_PERCENT) } else { 0 };
-        let bytes_max = whole.saturating_add((beside / FULL_PERCENT).saturating_mul(100));
+        let evictable_bytes =
+            if state.evicts { evictable.min_bytes(whole / 100 * FULL_PERCENT) } else { 0 };
+        let bytes_max = whole.saturating_add((evictable_bytes / FULL_PERCENT).saturating_mul(100));
         Self { bytes_max: bytes_max.min(state.memory), soft_limit: whole.max(1) }
     }
 }
@@ -77,8 +78,9 @@ impl Stats {
 
     /// The nodes that may be given a replica now.
     pub(super) fn available_nodes(&self, map: &ShardMap, policy: &Policy) -> Vec<NodeId> {
-        let is_there = |node: &NodeId| !self.down.contains(node) && !policy.away.contains(node);
-        policy.eligible_nodes(map).into_iter().filter(is_there).collect()
+        let is_available =
+            |node: &NodeId| !self.down_nodes.contains(node) && !policy.away.contains(node);
+        policy.eligible_nodes(map).into_iter().filter(is_available).collect()
     }
 
     pub(super) fn utilization(&self, node: NodeId, bytes: u64) -> Utilization {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::Stats;
-use super::check::non_lane_groups;
+use super::safety_check::non_lane_groups;
 use super::split::{GroupSplit, with_member_replaced};
 use crate::draft::MapDraft;
 use crate::{Action, Command, GroupInfo, Policy, ShardMap, Step};
@@ -18,13 +18,13 @@ use crate::{Action, Command, GroupInfo, Policy, ShardMap, Step};
 const SIMULATED_STEPS_MAX: usize = 256;
 
 /// Returns the replicas that are still on draining nodes, largest first.
-pub(super) fn to_drain<'a>(facts: &Stats, map: &'a ShardMap) -> Vec<(&'a GroupInfo, NodeId)> {
+pub(super) fn to_drain<'a>(stats: &Stats, map: &'a ShardMap) -> Vec<(&'a GroupInfo, NodeId)> {
     let drained = |group: &'a GroupInfo| {
         group.members.iter().filter(|it| map.draining.contains(it)).map(move |&node| (group, node))
     };
     let mut left: Vec<_> = non_lane_groups(map).flat_map(drained).collect();
     if left.len() > 1 {
-        let sizes = facts.sizes.by_group(map);
+        let sizes = stats.sizes.by_group(map);
         left.sort_by_key(|(group, _)| Reverse(sizes.get(&group.id).copied()));
     }
     left
@@ -33,7 +33,7 @@ pub(super) fn to_drain<'a>(facts: &Stats, map: &'a ShardMap) -> Vec<(&'a GroupIn
 /// The group sizes and the nodes' free memory under one map. Computed once for all replicas of a node, because that
 /// takes a pass over all slots and groups.
 pub(super) struct Evacuation<'a> {
-    facts: &'a Stats,
+    stats: &'a Stats,
     map: &'a ShardMap,
     policy: &'a Policy,
     group_bytes: BTreeMap<GroupId, u64>,
@@ -42,50 +42,50 @@ pub(super) struct Evacuation<'a> {
 }
 
 impl<'a> Evacuation<'a> {
-    pub(super) fn new(facts: &'a Stats, map: &'a ShardMap, policy: &'a Policy) -> Self {
-        let group_bytes = facts.sizes.by_group(map);
+    pub(super) fn new(stats: &'a Stats, map: &'a ShardMap, policy: &'a Policy) -> Self {
+        let group_bytes = stats.sizes.by_group(map);
         let held = bytes_by_node(map, &group_bytes);
-        let room =
-            |node| facts.free_bytes(node, held.get(&node).copied().unwrap_or(0)).unwrap_or(0);
+        let free_on =
+            |node| stats.free_bytes(node, held.get(&node).copied().unwrap_or(0)).unwrap_or(0);
         let free_bytes =
-            facts.available_nodes(map, policy).into_iter().map(|it| (it, room(it))).collect();
-        Self { facts, map, policy, group_bytes, free_bytes }
+            stats.available_nodes(map, policy).into_iter().map(|it| (it, free_on(it))).collect();
+        Self { stats, map, policy, group_bytes, free_bytes }
     }
 
     /// Returns the next step in moving the replica of `group` off node `from`, without reducing its spread over zones.
-    pub(super) fn step(&self, group: &GroupInfo, from: NodeId) -> Option<(String, Action)> {
-        let Self { facts, map, policy, .. } = *self;
+    pub(super) fn next_step(&self, group: &GroupInfo, from: NodeId) -> Option<(String, Action)> {
+        let Self { stats, map, policy, .. } = *self;
         let bytes = self.group_bytes.get(&group.id).copied().unwrap_or(0);
-        let mut takers: Vec<_> = self.free_bytes.keys().copied().collect();
-        takers.retain(|&to| policy.may_replace(&group.members, from, to));
-        let room = |node: NodeId| self.free_bytes[&node];
-        let to = takers.iter().copied().max_by_key(|&node| room(node))?;
+        let mut targets: Vec<_> = self.free_bytes.keys().copied().collect();
+        targets.retain(|&to| policy.may_replace(&group.members, from, to));
+        let free_on = |node: NodeId| self.free_bytes[&node];
+        let to = targets.iter().copied().max_by_key(|&node| free_on(node))?;
         let members = with_member_replaced(&group.members, from, to);
-        if bytes <= room(to) {
+        if bytes <= free_on(to) {
             let action =
                 Action::Place { groups: vec![(group.id, members)], lost_nodes: Vec::new() };
             return Some((format!("put {} on {to}", group.id), action));
         }
         // Each destination gets a share proportional to its free memory, so none ends up much fuller than the others.
-        let all: u128 = takers.iter().map(|&node| u128::from(room(node))).sum();
+        let all: u128 = targets.iter().map(|&node| u128::from(free_on(node))).sum();
         if all < bytes.into() {
             return None;
         }
-        let wanted = u128::from(bytes) * u128::from(room(to)) / all;
-        let split = GroupSplit { facts, map, policy, group: group.id, members };
-        let portion = split.select_slots(u64::try_from(wanted).ok()?, &[]);
-        (1..=room(to)).contains(&portion.bytes).then(|| split.next_step(portion))?
+        let wanted = u128::from(bytes) * u128::from(free_on(to)) / all;
+        let split = GroupSplit { stats, map, policy, group: group.id, members };
+        let selection = split.select_slots(u64::try_from(wanted).ok()?, &[]);
+        (1..=free_on(to)).contains(&selection.bytes).then(|| split.next_step(selection))?
     }
 }
 
 /// Whether evacuation steps would empty all draining nodes, assuming that no size changes.
-pub(super) fn would_finish_drain(facts: &Stats, draft: &MapDraft) -> bool {
+pub(super) fn would_finish_drain(stats: &Stats, draft: &MapDraft) -> bool {
     let mut draft = draft.clone();
     draft.policy.is_paused = false;
     for _ in 0..SIMULATED_STEPS_MAX {
-        let Some(&(group, from)) = to_drain(facts, &draft.map).first() else { return true };
+        let Some(&(group, from)) = to_drain(stats, &draft.map).first() else { return true };
         let Some((reason, action)) =
-            Evacuation::new(facts, &draft.map, &draft.policy).step(group, from)
+            Evacuation::new(stats, &draft.map, &draft.policy).next_step(group, from)
         else {
             return false;
         };

@@ -23,12 +23,12 @@ struct GroupBytes {
 impl EvictionEstimate {
     /// Builds the estimate from the nodes' reports, oldest first. A group without eviction data counts as unevictable.
     pub(super) fn from_reports(states: &[&NodeState]) -> Self {
-        let (mut presumed, mut said) = (BTreeMap::new(), BTreeMap::new());
+        let (mut presumed, mut reported) = (BTreeMap::new(), BTreeMap::new());
         for state in states.iter().filter(|it| it.evicts) {
             let unevictable: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
             for &(group, bytes) in state.loaded_replicas() {
                 match unevictable.get(&group) {
-                    Some(&unevictable) => said.insert(
+                    Some(&unevictable) => reported.insert(
                         group,
                         GroupBytes { unevictable, evictable: bytes.saturating_sub(unevictable) },
                     ),
@@ -36,7 +36,7 @@ impl EvictionEstimate {
                 };
             }
         }
-        presumed.extend(said);
+        presumed.extend(reported);
         let mut groups: Vec<GroupBytes> =
             presumed.into_values().filter(|it| it.unevictable > 0).collect();
         groups.sort_by_key(|it| (u128::from(it.evictable) << 64) / u128::from(it.unevictable));

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{CoreId, GroupId, NodeId};
 
-use super::cluster_state::{COPY_DELAY, Health, PlanInput, Proposal};
 use super::formatting::{join, mebibytes};
+use super::plan_input::{COPY_DELAY, NodeHealth, PlanInput, Proposal};
 use super::split::{GroupSplit, may_move_slots};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 
@@ -16,18 +16,18 @@ use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 const DEFAULT_BYTES_MAX: u64 = 8 << 30;
 
 /// Proposes the next step in splitting the largest splittable group that exceeds the size limit.
-pub(super) fn split_largest(situation: &PlanInput<'_>) -> Option<Proposal> {
-    let (bytes_max, map) = (size_limit(situation)?, situation.map);
+pub(super) fn split_largest(input: &PlanInput<'_>) -> Option<Proposal> {
+    let (bytes_max, map) = (size_limit(input)?, input.map);
     // Working memory and slots that are leaving do not count, since no split would move them.
     let mut sizes = BTreeMap::<GroupId, u64>::new();
     for (first, last, group) in map.ranges() {
-        *sizes.entry(group).or_default() += situation.facts.sizes.range_bytes((first, last));
+        *sizes.entry(group).or_default() += input.stats.sizes.range_bytes((first, last));
     }
     let mut large: Vec<_> = sizes.into_iter().filter(|it| it.1 > bytes_max).collect();
     large.sort_by_key(|it| std::cmp::Reverse(it.1));
     large.into_iter().find_map(|(group, bytes)| {
-        let info = map.group(group).filter(|_| may_move_slots(map, situation.policy, group))?;
-        let (what, action) = split_group(situation, info, bytes, bytes_max)?;
+        let info = map.group(group).filter(|_| may_move_slots(map, input.policy, group))?;
+        let (what, action) = split_group(input, info, bytes, bytes_max)?;
         let [size, most] = [bytes, bytes_max].map(mebibytes);
         let reason = format!("{group} holds {size}, and a group is to hold {most}: {what}");
         Some(Proposal { reason, action, delay: COPY_DELAY })
@@ -35,43 +35,45 @@ pub(super) fn split_largest(situation: &PlanInput<'_>) -> Option<Proposal> {
 }
 
 /// Returns the lowest `--max-group-size` of any node. The default applies only if several groups own slots.
-fn size_limit(situation: &PlanInput<'_>) -> Option<u64> {
-    let named = situation.health.values().filter_map(|health| match health {
-        Health::Up(_, state) => state.group_bytes_max,
+fn size_limit(input: &PlanInput<'_>) -> Option<u64> {
+    let named = input.health.values().filter_map(|health| match health {
+        NodeHealth::Up(_, state) => state.group_bytes_max,
         _ => None,
     });
-    named.min().or_else(|| (situation.slot_counts.len() > 1).then_some(DEFAULT_BYTES_MAX))
+    named.min().or_else(|| (input.slot_counts.len() > 1).then_some(DEFAULT_BYTES_MAX))
 }
 
 fn split_group(
-    situation: &PlanInput<'_>,
+    input: &PlanInput<'_>,
     group: &GroupInfo,
     bytes: u64,
     bytes_max: u64,
 ) -> Option<(String, Action)> {
-    let PlanInput { facts, map, policy, .. } = *situation;
+    let PlanInput { stats, map, policy, .. } = *input;
     let (from, members) = (group.id, group.members.clone());
-    let split = GroupSplit { facts, map, policy, group: from, members: members.clone() };
+    let split = GroupSplit { stats, map, policy, group: from, members: members.clone() };
     // Aim for three quarters of the size limit, so that each resulting group can grow by a third.
     let parts = bytes.div_ceil((bytes_max - bytes_max / 4).max(1));
-    let portion = split.select_slots(bytes / parts, &[]);
+    let selection = split.select_slots(bytes / parts, &[]);
     // Skip a very uneven split, as when one huge slot dominates: the small remainder is not worth its own group.
-    if portion.bytes.min(bytes - portion.bytes) <= bytes_max / 8 {
+    if selection.bytes.min(bytes - selection.bytes) <= bytes_max / 8 {
         return None;
     }
-    let loads = bytes_by_core(situation, &members);
-    let load = |id| members.iter().map(|&it| loads.get(&home_core(situation, id, it))).max();
+    let loads = bytes_by_core(input, &members);
+    let load = |id| members.iter().map(|&it| loads.get(&home_core(input, id, it))).max();
     let idle = split.candidate_groups().filter(|it| {
-        !situation.slot_counts.contains_key(&it.id)
+        !input.slot_counts.contains_key(&it.id)
             && it.members.len() == members.len()
-            && situation.has_majority(it)
+            && input.has_majority(it)
     });
     let place = join(&members);
     match idle.min_by_key(|it| (load(it.id), it.members != members)) {
-        Some(&GroupInfo { id: to, members: ref its, .. }) if *its == members => Some((
-            format!("give {} to {to}", mebibytes(portion.bytes)),
-            Action::MoveSlots { from, to, ranges: portion.ranges },
-        )),
+        Some(&GroupInfo { id: to, members: ref to_members, .. }) if *to_members == members => {
+            Some((
+                format!("give {} to {to}", mebibytes(selection.bytes)),
+                Action::MoveSlots { from, to, ranges: selection.ranges },
+            ))
+        }
         Some(idle) => Some((
             format!("put the idle {} on {place}", idle.id),
             Action::Place { groups: vec![(idle.id, members)], lost_nodes: Vec::new() },
@@ -85,18 +87,18 @@ fn split_group(
 }
 
 /// Returns the bytes stored on each core of `nodes` that runs a slot-owning group.
-fn bytes_by_core(situation: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, CoreId), u64> {
+fn bytes_by_core(input: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, CoreId), u64> {
     let mut loads = BTreeMap::new();
-    for group in situation.groups().filter(|it| situation.slot_counts.contains_key(&it.id)) {
+    for group in input.groups().filter(|it| input.slot_counts.contains_key(&it.id)) {
         for &node in group.members.iter().filter(|it| nodes.contains(it)) {
-            *loads.entry(home_core(situation, group.id, node)).or_default() +=
-                situation.footprint(group.id).bytes;
+            *loads.entry(home_core(input, group.id, node)).or_default() +=
+                input.footprint(group.id).bytes;
         }
     }
     loads
 }
 
-fn home_core(situation: &PlanInput<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
-    let cores = if let Health::Up(_, state) = situation.health[&node] { state.cores } else { 0 };
+fn home_core(input: &PlanInput<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
+    let cores = if let NodeHealth::Up(_, state) = input.health[&node] { state.cores } else { 0 };
     (node, ShardMap::home_core(group, cores.max(1)))
 }

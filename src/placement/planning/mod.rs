@@ -9,26 +9,26 @@
 //! ```
 //!
 //! Planning is a pure function of a `PlanInput`. It takes no step while the cause may be a partition or an upgrade,
-//! none that fails the `check`, and none that undoes a recent one while memory is ample.
+//! none that fails the `safety_check`, and none that undoes a recent one while memory is ample.
 
 mod admission;
 mod backup_tasks;
-mod bytes;
 mod capacity;
-mod check;
-mod cluster_state;
 mod evacuation;
 mod evictable;
 mod flags;
+mod follower_reads;
 mod formatting;
 mod group_size;
-mod load;
-mod members;
+mod load_balance;
+mod memory_balance;
+mod mismatches;
 mod plan;
-mod reads;
-mod refit;
+mod plan_input;
 mod repair;
+mod replica_placer;
 mod report;
+mod safety_check;
 mod sizes;
 mod split;
 mod supervisor;
@@ -36,8 +36,8 @@ mod supervisor;
 mod tests;
 mod zones;
 
-pub use admission::View;
-pub use check::Violation;
+pub use admission::MasterView;
 pub use formatting::mebibytes;
-pub use report::{BackupWork, GroupUsage, Mismatch, NodeState, PlanStatus, RangeUsage};
+pub use report::{BackupWork, GroupUsage, MemberMismatch, NodeState, PlanStatus, RangeUsage};
+pub use safety_check::SafetyViolation;
 pub use supervisor::{Request, Supervisor, Verdict};

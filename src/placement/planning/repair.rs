@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
-use super::cluster_state::{COPY_DELAY, Health, MoveBatch, PlanInput, Proposal};
 use super::evacuation::{self, Evacuation};
 use super::formatting::join;
+use super::plan_input::{COPY_DELAY, MoveBatch, NodeHealth, PlanInput, Proposal};
 use crate::{Action, GroupInfo, Reason, format_duration};
 
 /// Node failures within this many seconds of each other are assumed to have the same cause.
@@ -34,17 +34,17 @@ const NO_MAJORITY_REASON: &str =
 /// Returns the nodes to readmit with their new data directories.
 ///
 /// An empty directory may be an unmounted volume, so readmission is delayed as long as replacing a dead node.
-pub(super) fn nodes_to_readmit(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
-    let after_s = u64::from(situation.policy.replace_after_s);
+pub(super) fn nodes_to_readmit(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
+    let after_s = u64::from(input.policy.replace_after_s);
     let mut nodes = Vec::new();
-    for &node in situation.rejected_nodes.iter().filter(|_| after_s > 0) {
-        let Some(down_s) = situation.downtime_s(node) else { continue };
-        let mut own = situation.groups().filter(|group| group.members.contains(&node));
-        let note = if situation.policy.away.contains(&node) {
+    for &node in input.rejected_nodes.iter().filter(|_| after_s > 0) {
+        let Some(down_s) = input.downtime_s(node) else { continue };
+        let mut own = input.groups().filter(|group| group.members.contains(&node));
+        let note = if input.policy.away.contains(&node) {
             "it is marked as away".to_owned()
-        } else if let Some(group) = own.find(|group| !situation.has_majority(group)) {
+        } else if let Some(group) = own.find(|group| !input.has_majority(group)) {
             format!("{} has no majority without it", group.id)
-        } else if down_s < after_s && !situation.policy.lost.contains(&node) {
+        } else if down_s < after_s && !input.policy.lost.contains(&node) {
             format!("its old one may return for another {}", format_duration(after_s - down_s))
         } else {
             nodes.push(node);
@@ -67,32 +67,32 @@ struct RebuildPlan<'a> {
 }
 
 impl<'a> RebuildPlan<'a> {
-    fn new(situation: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
-        let (takers, batch) = (situation.candidates(), MoveBatch::new(situation));
+    fn new(input: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
+        let (targets, batch) = (input.candidates(), MoveBatch::new(input));
         let mut all =
             Self { batch, can_rebuild: false, split_step: None, blocked_groups: BTreeMap::new() };
-        let evacuation = LazyCell::new(|| new_evacuation(situation));
-        let slots_rest = LazyCell::new(|| situation.slots_are_settled());
-        for group in situation.groups() {
+        let evacuation = LazyCell::new(|| new_evacuation(input));
+        let slots_rest = LazyCell::new(|| input.slots_are_settled());
+        for group in input.groups() {
             let mut members = group.members.clone();
             for &from in gone.iter().filter(|node| group.members.contains(node)) {
-                let cause = if situation.policy.pinned.contains(&group.id) {
+                let cause = if input.policy.pinned.contains(&group.id) {
                     "it is pinned"
-                } else if situation.facts.quorumless.contains(&group.id) {
+                } else if input.stats.quorumless_groups.contains(&group.id) {
                     NO_MAJORITY_REASON
-                } else if !situation.has_majority(group) {
+                } else if !input.has_majority(group) {
                     "it has no majority; start its members, or see `sunstar recover-quorum`"
                 } else if let Some(to) =
-                    all.batch.pick_target_node(group.id, &members, from, &takers)
+                    all.batch.pick_target_node(group.id, &members, from, &targets)
                 {
                     all.can_rebuild = true;
                     // A report from the group's leader shows that the group can change members, and gives its size.
-                    if situation.group_usage.contains_key(&group.id) {
+                    if input.group_usage.contains_key(&group.id) {
                         all.batch.replace(group.id, &mut members, from, to);
                         continue;
                     }
                     NO_LEADER_REASON
-                } else if let Some(step) = evacuation.step(group, from) {
+                } else if let Some(step) = evacuation.next_step(group, from) {
                     all.can_rebuild = true;
                     all.split_step = all.split_step.or(Some(step).filter(|_| *slots_rest));
                     continue;
@@ -105,7 +105,7 @@ impl<'a> RebuildPlan<'a> {
         all
     }
 
-    /// Returns the phrase `when`, such as `is replaced in 3 min`, qualified by the groups that cannot be rebuilt.
+    /// Returns the status text `when`, such as `is replaced in 3 min`, noting any groups that cannot be rebuilt.
     fn describe(mut self, when: &str) -> String {
         self.blocked_groups.remove(NO_LEADER_REASON);
         let causes =
@@ -118,17 +118,14 @@ impl<'a> RebuildPlan<'a> {
     }
 }
 
-fn new_evacuation<'a>(situation: &PlanInput<'a>) -> Evacuation<'a> {
-    Evacuation::new(situation.facts, situation.map, situation.policy)
+fn new_evacuation<'a>(input: &PlanInput<'a>) -> Evacuation<'a> {
+    Evacuation::new(input.stats, input.map, input.policy)
 }
 
 /// Proposes rebuilding, on other nodes, the replicas of nodes that have been down for too long.
-pub(super) fn propose_repair(
-    situation: &PlanInput<'_>,
-    waits: &mut Vec<String>,
-) -> Option<Proposal> {
-    let gone = overdue_nodes(situation, waits);
-    let RebuildPlan { batch, split_step, blocked_groups, .. } = RebuildPlan::new(situation, &gone);
+pub(super) fn propose_repair(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let gone = overdue_nodes(input, waits);
+    let RebuildPlan { batch, split_step, blocked_groups, .. } = RebuildPlan::new(input, &gone);
     waits.extend(
         blocked_groups
             .iter()
@@ -140,7 +137,7 @@ pub(super) fn propose_repair(
         return Some(Proposal { reason, action, delay: Micros(0) });
     }
     let reason = format!("{} stayed down: rebuild {}", join(&gone), batch.describe());
-    let suffice = enough_nodes_remain(situation, &gone);
+    let suffice = enough_nodes_remain(input, &gone);
     let lost_nodes = gone.into_iter().filter(|_| suffice && is_all).collect();
     let has_any = !batch.groups.is_empty();
     let action = Action::Place { groups: batch.groups, lost_nodes };
@@ -148,16 +145,16 @@ pub(super) fn propose_repair(
 }
 
 /// Marks nodes as replaced if they stay down and hold no replica, for example after their groups were removed.
-pub(super) fn mark_lost_nodes(situation: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
-    let (policy, after_s) = (situation.policy, u64::from(situation.policy.replace_after_s));
-    let mut lost_nodes = policy.eligible_nodes(situation.map);
+pub(super) fn mark_lost_nodes(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+    let (policy, after_s) = (input.policy, u64::from(input.policy.replace_after_s));
+    let mut lost_nodes = policy.eligible_nodes(input.map);
     lost_nodes.retain(|&node| {
-        situation.downtime_s(node).is_some_and(|down_s| (1..=down_s).contains(&after_s))
-            && !situation.has_replicas(node)
+        input.downtime_s(node).is_some_and(|down_s| (1..=down_s).contains(&after_s))
+            && !input.has_replicas(node)
             && !policy.away.contains(&node)
-            && !situation.rejected_nodes.contains(&node)
+            && !input.rejected_nodes.contains(&node)
     });
-    (!lost_nodes.is_empty() && enough_nodes_remain(situation, &lost_nodes)).then(|| Proposal {
+    (!lost_nodes.is_empty() && enough_nodes_remain(input, &lost_nodes)).then(|| Proposal {
         reason: format!("{} stayed down, with no replica left to rebuild", join(&lost_nodes)),
         action: Action::Place { groups: Vec::new(), lost_nodes },
         delay: Micros(0),
@@ -165,43 +162,38 @@ pub(super) fn mark_lost_nodes(situation: &PlanInput<'_>, _: &mut Vec<String>) ->
 }
 
 /// Whether enough nodes remain for every group without the nodes in `gone`. If not, the next command would shrink a group.
-fn enough_nodes_remain(situation: &PlanInput<'_>, gone: &[NodeId]) -> bool {
-    let others = situation
-        .policy
-        .eligible_nodes(situation.map)
-        .iter()
-        .filter(|it| !gone.contains(it))
-        .count();
-    situation.groups().all(|group| group.members.len() <= others)
+fn enough_nodes_remain(input: &PlanInput<'_>, gone: &[NodeId]) -> bool {
+    let others =
+        input.policy.eligible_nodes(input.map).iter().filter(|it| !gone.contains(it)).count();
+    input.groups().all(|group| group.members.len() <= others)
 }
 
 /// Returns the nodes with replicas that have been down long enough to be replaced.
-fn overdue_nodes(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
-    let (policy, after_s) = (situation.policy, u64::from(situation.policy.replace_after_s));
-    let down =
-        situation.health.keys().filter_map(|&node| Some((node, situation.downtime_s(node)?)));
-    let down: Vec<_> = down.filter(|&(node, _)| situation.has_replicas(node)).collect();
+fn overdue_nodes(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
+    let (policy, after_s) = (input.policy, u64::from(input.policy.replace_after_s));
+    let down = input.health.keys().filter_map(|&node| Some((node, input.downtime_s(node)?)));
+    let down: Vec<_> = down.filter(|&(node, _)| input.has_replicas(node)).collect();
     let mut nodes = Vec::new();
     for &(node, down_s) in &down {
-        let is_beside = |it: &&(NodeId, u64)| {
+        let is_correlated = |it: &&(NodeId, u64)| {
             it.1.abs_diff(down_s) <= CORRELATION_WINDOW_S
                 && !policy.away.contains(&it.0)
-                && !situation.rejected_nodes.contains(&it.0)
+                && !input.rejected_nodes.contains(&it.0)
         };
-        let together: Vec<_> = down.iter().filter(is_beside).map(|it| it.0).collect();
+        let together: Vec<_> = down.iter().filter(is_correlated).map(|it| it.0).collect();
         // Wait longer for a node with a new disk: readmission copies no more than replacement, and keeps the placement.
-        let is_refused = situation.rejected_nodes.contains(&node);
+        let is_refused = input.rejected_nodes.contains(&node);
         let factor =
             if together.len() > 1 { CORRELATED_WAIT_FACTOR } else { 1 + 2 * u64::from(is_refused) };
         let left_s = (after_s * factor + 4 * u64::from(is_refused)).saturating_sub(down_s);
         // A new leader delays node replacement, since it may not know that nodes are returning from a shared outage.
-        let left_s =
-            left_s.max(after_s.min(HEALTH_OBSERVATION_MAX_S).saturating_sub(situation.observed_s));
+        let left_s = left_s
+            .max(after_s.min(HEALTH_OBSERVATION_MAX_S).saturating_sub(input.since_first_report_s));
         let note = if after_s == 0 {
             format!("{node} is down, and replacing is off: `sunstar ctl policy --replace-after 5m`")
         } else if policy.away.contains(&node) {
             format!("{node} is down, and marked as away")
-        } else if let Some(zone) = failed_zone(situation, &together) {
+        } else if let Some(zone) = failed_zone(input, &together) {
             format!(
                 "zone {zone} is down, and is waited for; if it is gone for good, drain its nodes"
             )
@@ -212,11 +204,11 @@ fn overdue_nodes(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<Node
             continue;
         } else if together.len() > 1 {
             let when = format!("are replaced after {}", format_duration(after_s * factor));
-            let fate = RebuildPlan::new(situation, &together).describe(&when);
-            format!("{} were lost together, as by a partition, and {fate}", join(&together))
+            let description = RebuildPlan::new(input, &together).describe(&when);
+            format!("{} were lost together, as by a partition, and {description}", join(&together))
         } else {
             let when = format!("is replaced in {}", format_duration(left_s));
-            format!("{node} is down, and {}", RebuildPlan::new(situation, &[node]).describe(&when))
+            format!("{node} is down, and {}", RebuildPlan::new(input, &[node]).describe(&when))
         };
         if !waits.contains(&note) {
             waits.push(note);
@@ -226,28 +218,25 @@ fn overdue_nodes(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<Node
 }
 
 /// Returns a zone that is completely down and contains several of `nodes`.
-fn failed_zone<'a>(situation: &PlanInput<'a>, nodes: &[NodeId]) -> Option<&'a String> {
-    let zones = &situation.policy.zones;
+fn failed_zone<'a>(input: &PlanInput<'a>, nodes: &[NodeId]) -> Option<&'a String> {
+    let zones = &input.policy.zones;
     nodes.iter().filter_map(|node| zones.get(node)).find(|&zone| {
-        let own = zones.iter().filter(|it| it.1 == zone && situation.health.contains_key(it.0));
+        let own = zones.iter().filter(|it| it.1 == zone && input.health.contains_key(it.0));
         own.clone().filter(|it| nodes.contains(it.0)).count() > 1
-            && own.clone().all(|it| situation.downtime_s(*it.0).is_some())
+            && own.clone().all(|it| input.downtime_s(*it.0).is_some())
     })
 }
 
 /// Continues a drain that could not move all replicas at once.
-pub(super) fn continue_drain(
-    situation: &PlanInput<'_>,
-    waits: &mut Vec<String>,
-) -> Option<Proposal> {
-    let left = evacuation::to_drain(situation.facts, situation.map);
-    if !left.is_empty() && !situation.slots_are_settled() {
+pub(super) fn continue_drain(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let left = evacuation::to_drain(input.stats, input.map);
+    if !left.is_empty() && !input.slots_are_settled() {
         waits.push(format!("the drain of {} waits for slots that move", left[0].1));
         return None;
     }
-    let evacuation = LazyCell::new(|| new_evacuation(situation));
+    let evacuation = LazyCell::new(|| new_evacuation(input));
     left.into_iter().find_map(|(group, from)| {
-        let step = evacuation.step(group, from);
+        let step = evacuation.next_step(group, from);
         if step.is_none() {
             waits.push(format!(
                 "{from} is drained, but no node can take {}: let one join, or undrain it",
@@ -260,33 +249,33 @@ pub(super) fn continue_drain(
 }
 
 /// Adds the replicas that were left out because all candidate nodes were full or under maintenance.
-pub(super) fn add_replicas(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let (policy, takers) = (situation.policy, situation.candidates());
-    let (mut batch, mut homeless) = (MoveBatch::new(situation), Vec::new());
+pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let (policy, targets) = (input.policy, input.candidates());
+    let (mut batch, mut unplaced) = (MoveBatch::new(input), Vec::new());
     let is_short = |group: &&GroupInfo| {
         group.members.len() < policy.replicas.into()
-            && takers.iter().any(|node| !group.members.contains(node))
-            && (!policy.is_fixed(group.id) || is_left_by_recovery(situation, group.id))
-            && situation.group_usage.contains_key(&group.id)
+            && targets.iter().any(|node| !group.members.contains(node))
+            && (!policy.skips_balancing(group.id) || is_left_by_recovery(input, group.id))
+            && input.group_usage.contains_key(&group.id)
     };
-    for group in situation.groups().filter(is_short) {
+    for group in input.groups().filter(is_short) {
         let mut members = group.members.clone();
-        match batch.pick_target_node(group.id, &members, NO_NODE, &takers) {
+        match batch.pick_target_node(group.id, &members, NO_NODE, &targets) {
             Some(to) => _ = batch.replace(group.id, &mut members, NO_NODE, to),
-            None => homeless.push(group.id),
+            None => unplaced.push(group.id),
         }
     }
-    if !homeless.is_empty() {
-        let (groups, wanted) = (join(homeless), policy.replicas);
+    if !unplaced.is_empty() {
+        let (groups, wanted) = (join(unplaced), policy.replicas);
         waits.push(format!(
             "{groups} cannot get {wanted} replicas: no other node has room; let one join"
         ));
     }
     // With automatic repair off, do not re-add a missing member: an operator may have removed it without a record.
-    batch.groups.retain(|it| policy.replace_after_s > 0 || is_left_by_recovery(situation, it.0));
+    batch.groups.retain(|it| policy.replace_after_s > 0 || is_left_by_recovery(input, it.0));
     let reason = format!("replicas are missing: put {}", batch.describe());
     let has_any = !batch.groups.is_empty();
-    let is_free = batch.groups.iter().all(|it| is_left_by_recovery(situation, it.0));
+    let is_free = batch.groups.iter().all(|it| is_left_by_recovery(input, it.0));
     let delay = if is_free { Micros(0) } else { COPY_DELAY };
     let action = Action::Place { groups: batch.groups, lost_nodes: Vec::new() };
     has_any.then_some(Proposal { reason, action, delay })
@@ -294,10 +283,10 @@ pub(super) fn add_replicas(situation: &PlanInput<'_>, waits: &mut Vec<String>) -
 
 /// Whether a group without slots got its members from `recover-quorum`. The history records that like a manual change,
 /// but without an author.
-fn is_left_by_recovery(situation: &PlanInput<'_>, group: GroupId) -> bool {
-    let history = || situation.view.master.history();
-    !situation.slot_counts.contains_key(&group)
-        && !situation.policy.pinned.contains(&group)
+fn is_left_by_recovery(input: &PlanInput<'_>, group: GroupId) -> bool {
+    let history = || input.view.master.history();
+    !input.slot_counts.contains_key(&group)
+        && !input.policy.pinned.contains(&group)
         && history().any(|it| matches!(it.reason, Reason::Recover(_)))
         && history()
             .rfind(|it| it.reason == Reason::SetMembers(group))
@@ -305,18 +294,15 @@ fn is_left_by_recovery(situation: &PlanInput<'_>, group: GroupId) -> bool {
 }
 
 /// Gives a replaced node replicas again once it has stayed up long enough.
-pub(super) fn reinstate_node(
-    situation: &PlanInput<'_>,
-    waits: &mut Vec<String>,
-) -> Option<Proposal> {
-    let probation_s = (situation.cooldown_s() / 2).min(HEALTH_OBSERVATION_MAX_S);
-    situation.policy.lost.iter().find_map(|&node| {
-        let Health::Up(up_s, _) = *situation.health.get(&node)? else { return None };
+pub(super) fn reinstate_node(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let probation_s = (input.cooldown_s() / 2).min(HEALTH_OBSERVATION_MAX_S);
+    input.policy.lost.iter().find_map(|&node| {
+        let NodeHealth::Up(up_s, _) = *input.health.get(&node)? else { return None };
         let has_left = |group: &GroupInfo| {
-            situation.past_placements(group.id).any(|former| former.members.contains(&node))
+            input.past_placements(group.id).any(|former| former.members.contains(&node))
         };
-        if up_s < probation_s || situation.groups().any(has_left) {
-            let hold = format_duration(situation.cooldown_s());
+        if up_s < probation_s || input.groups().any(has_left) {
+            let hold = format_duration(input.cooldown_s());
             waits.push(format!("{node} has returned, and is filled {hold} after it was replaced"));
             return None;
         }

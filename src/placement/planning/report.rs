@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, NodeId};
 
-use crate::{BackupStatus, Overrides, Policy, Tasks};
+use crate::{BackupStatus, NodeTasks, Overrides, Policy};
 
 /// A node's periodic report on itself and its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct NodeState {
     /// The state of the node's scheduled backup work.
     pub backup: BackupWork,
     /// The groups and lanes that this node leads, and whose members are not the map's.
-    pub deviations: Vec<Mismatch>,
+    pub deviations: Vec<MemberMismatch>,
     /// The reads that the node serves as a follower, by group.
     pub reads: Vec<(GroupId, Vec<RangeUsage>)>,
 }
@@ -56,8 +56,8 @@ pub struct NodeState {
 /// A group's actual Raft membership, reported if it differs from the shard map or from the nodes that are up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Mismatch {
-    /// The ID of the group or lane whose members differ.
+pub struct MemberMismatch {
+    /// The ID of the group, or lane of a multi-leader group, whose members differ from the shard map's.
     pub group: GroupId,
     /// The members that vote.
     pub voters: Vec<NodeId>,
@@ -123,11 +123,11 @@ pub struct PlanStatus {
     pub steps: Vec<(u64, String)>,
     /// A description of when memory use will cause the slots to be spread over more groups.
     pub spreading: Option<String>,
-    /// See [`BackupStatus`].
+    /// The summary of the cluster's backups; see [`BackupStatus`].
     pub backups: BackupStatus,
     /// The tasks for the node that receives this response.
-    #[serde(skip_serializing_if = "Tasks::is_empty")]
-    pub chores: Tasks,
+    #[serde(skip_serializing_if = "NodeTasks::is_empty")]
+    pub chores: NodeTasks,
 }
 
 impl NodeState {

@@ -57,23 +57,23 @@ impl ReportedSizes {
         for (usage, bytes) in led_group_sizes(state) {
             self.groups.insert(usage.group, bytes);
             // During a migration the map does not show which slots a group has, so its report only fills in unknown sizes.
-            let rests = usage.epoch == map.epoch;
+            let is_settled = usage.epoch == map.epoch;
             let from = self.ranges.1.partition_point(|it| it.2 < usage.group);
             for &(first, last, _) in
-                self.ranges.1[from..].iter().take_while(|it| rests && it.2 == usage.group)
+                self.ranges.1[from..].iter().take_while(|it| is_settled && it.2 == usage.group)
             {
                 self.slot_bytes[usize::from(first)..=usize::from(last)].fill(Some(0));
             }
             for part in &usage.parts {
                 let run = usize::from(part.run.0)..=usize::from(part.run.1.min(SLOT_COUNT - 1));
-                let is_its = |&slot: &usize| {
-                    if rests {
+                let is_owned = |&slot: &usize| {
+                    if is_settled {
                         map.owners()[slot] == usage.group
                     } else {
                         self.slot_bytes[slot].is_none()
                     }
                 };
-                let slots: Vec<_> = run.filter(is_its).collect();
+                let slots: Vec<_> = run.filter(is_owned).collect();
                 distribute_bytes(&mut self.slot_bytes, &slots, part.bytes);
             }
         }

@@ -10,7 +10,7 @@ use crate::{Action, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, Policy, ShardMap
 const ADDED_GROUPS_PER_NODE: usize = 8;
 
 pub(super) struct GroupSplit<'a> {
-    pub(super) facts: &'a Stats,
+    pub(super) stats: &'a Stats,
     pub(super) map: &'a ShardMap,
     pub(super) policy: &'a Policy,
     pub(super) group: GroupId,
@@ -30,25 +30,25 @@ impl GroupSplit<'_> {
         self.candidate_groups().find(|it| it.members == self.members).map(|it| it.id)
     }
 
-    /// Selects slots with about `wanted` bytes outside the `barred` ranges, highest first so that ranges stay long.
-    pub(super) fn select_slots(&self, wanted: u64, barred: &[(u16, u16)]) -> SlotSelection {
-        let mut portion = SlotSelection { ranges: Vec::new(), bytes: 0 };
+    /// Selects slots with about `wanted` bytes outside the `excluded` ranges, highest first to keep ranges long.
+    pub(super) fn select_slots(&self, wanted: u64, excluded: &[(u16, u16)]) -> SlotSelection {
+        let mut selection = SlotSelection { ranges: Vec::new(), bytes: 0 };
         let own = self.map.ranges().into_iter().filter(|range| range.2 == self.group);
         for slot in own.rev().flat_map(|(first, last, _)| (first..=last).rev()) {
-            let bytes = self.facts.sizes.range_bytes((slot, slot));
-            let is_nearer = 2 * portion.bytes + bytes < 2 * wanted;
-            if is_nearer && barred.iter().all(|&(first, last)| !(first..=last).contains(&slot)) {
-                portion.bytes += bytes;
-                match portion.ranges.last_mut() {
+            let bytes = self.stats.sizes.range_bytes((slot, slot));
+            let is_nearer = 2 * selection.bytes + bytes < 2 * wanted;
+            if is_nearer && excluded.iter().all(|&(first, last)| !(first..=last).contains(&slot)) {
+                selection.bytes += bytes;
+                match selection.ranges.last_mut() {
                     Some((first, _)) if *first == slot + 1 => *first = slot,
-                    _ => portion.ranges.push((slot, slot)),
+                    _ => selection.ranges.push((slot, slot)),
                 }
-                if portion.bytes >= wanted - wanted / 64 {
+                if selection.bytes >= wanted - wanted / 64 {
                     break;
                 }
             }
         }
-        portion
+        selection
     }
 
     /// Returns the step that moves the slots, or that first sets up a destination group, preferably an empty one.
@@ -87,14 +87,15 @@ impl GroupSplit<'_> {
         let lanes = |group: GroupId| self.map.lanes_of(group).count();
         let is_alike =
             move |it: &&GroupInfo| it.id != self.group && lanes(it.id) == lanes(self.group);
-        let working = self.map.groups.iter().filter(|it| !self.facts.quorumless.contains(&it.id));
+        let working =
+            self.map.groups.iter().filter(|it| !self.stats.quorumless_groups.contains(&it.id));
         working.filter(is_alike).filter(|it| may_move_slots(self.map, self.policy, it.id))
     }
 }
 
 /// Whether a group's slots may change automatically. A multi-leader group keeps the slots that an operator gave it.
 pub(super) fn may_move_slots(map: &ShardMap, policy: &Policy, group: GroupId) -> bool {
-    !policy.is_fixed(group)
+    !policy.skips_balancing(group)
         && !map.leaving.contains(&group)
         && map.layout != Layout::Pinned
         && (map.layout.is_automatic() || !map.has_lanes(group))

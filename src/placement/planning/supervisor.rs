@@ -4,24 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
-use super::admission::{AdjustedCommand, View, adjust_command, admit_step};
+use super::admission::{AdjustedCommand, MasterView, adjust_command, admit_step};
 use super::capacity::{Capacity, Stats};
-use super::check::{Initiator, Violation, copies_slots, group_members};
-use super::cluster_state::{Health, PlanInput};
 use super::evictable::EvictionEstimate;
 use super::formatting::join;
 use super::plan::{CheckedStep, Plan};
+use super::plan_input::{NodeHealth, PlanInput};
 use super::repair::CORRELATION_WINDOW_S;
 use super::report::{GroupUsage, NodeState, PlanStatus};
+use super::safety_check::{Initiator, SafetyViolation, copies_slots, group_members};
 use super::sizes::ReportedSizes;
 use super::{backup_tasks, flags};
-use crate::{Command, Layout, ShardMap, Tasks, format_duration};
+use crate::{Command, Layout, NodeTasks, ShardMap, format_duration};
 
 /// How long a node's report stays valid. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
 
 /// The minimum time between planning passes, so that a large cluster needs no more of them than a small one.
-const REVIEW_INTERVAL: Micros = Micros::from_millis(500);
+const REPLAN_INTERVAL: Micros = Micros::from_millis(500);
 
 /// A step proposed within this time of a previous one with the same delay is its follow-up, and is taken at once.
 const FOLLOW_UP_WINDOW: Micros = Micros::from_secs(15);
@@ -45,7 +45,7 @@ pub struct Supervisor {
     /// The memory that nodes declared when they joined; kept until their first report.
     declared_memory: BTreeMap<NodeId, u64>,
     first_report_at: Option<Time>,
-    next_review_at: Time,
+    next_replan_at: Time,
     /// The earliest time to recheck an operator's command that waits for replicas to be deleted or loaded.
     recheck_at: Time,
     /// Whether a report has arrived since the last planning pass.
@@ -54,14 +54,14 @@ pub struct Supervisor {
     down_nodes: BTreeMap<NodeId, u64>,
     /// When each down node's downtime was last reset, because another node that failed at the same time came back.
     downtime_reset_at: BTreeMap<NodeId, Time>,
-    /// The delay that the proposed step requires, and the time at which a step with that delay was first proposed.
+    /// The waiting period that the proposed step requires, and when a step with that period was first proposed.
     pending_step: Option<(Micros, Time)>,
-    /// The delay and time of the last step taken.
+    /// The waiting period that the last automatic step required, and when that step was taken.
     last_step: Option<(Micros, Time)>,
     /// The results of the last planning pass.
     status: PlanStatus,
     nodes_to_readmit: Vec<NodeId>,
-    tasks: BTreeMap<NodeId, Tasks>,
+    tasks: BTreeMap<NodeId, NodeTasks>,
 }
 
 /// An operator's command that may move slots or replicas.
@@ -83,7 +83,7 @@ pub enum Verdict {
     /// The request is accepted, and this command should be logged.
     Admitted(Command),
     /// The request fails the safety check.
-    Refused(Violation),
+    Refused(SafetyViolation),
     /// The request must be resubmitted once [`Supervisor::has_reports_since`] holds for its arrival time.
     Deferred,
 }
@@ -107,9 +107,10 @@ impl Supervisor {
     pub fn record_report(&mut self, now: Time, map: &ShardMap, node: NodeId, mut state: NodeState) {
         self.sizes.record_report(map, &state);
         let others = self.reports.iter().filter(|it| *it.0 != node && it.1.is_fresh(now));
-        super::reads::add_reads(&mut state, others.map(|it| &it.1.state));
-        let goes_on = |it: &&LatestReport| it.is_fresh(now) && it.state.uptime_s <= state.uptime_s;
-        let up_since = self.reports.get(&node).filter(goes_on).map_or(now, |it| it.up_since);
+        super::follower_reads::add_reads(&mut state, others.map(|it| &it.1.state));
+        let stayed_up =
+            |it: &&LatestReport| it.is_fresh(now) && it.state.uptime_s <= state.uptime_s;
+        let up_since = self.reports.get(&node).filter(stayed_up).map_or(now, |it| it.up_since);
         self.reports.insert(node, LatestReport { state, received_at: now, up_since });
         self.first_report_at.get_or_insert(now);
         self.has_new_reports = true;
@@ -126,33 +127,33 @@ impl Supervisor {
     }
 
     /// Returns when `replan` is next due, or `None` if no new report has arrived.
-    pub fn review_due_at(&self) -> Option<Time> {
-        self.has_new_reports.then_some(self.next_review_at)
+    pub fn replan_due_at(&self) -> Option<Time> {
+        self.has_new_reports.then_some(self.next_replan_at)
     }
 
     /// Plans from the latest reports, and returns the command to log now, if any.
-    pub fn replan(&mut self, now: Time, wall: WallTime, seat: View<'_>) -> Option<Command> {
-        (self.next_review_at, self.has_new_reports) = (now + REVIEW_INTERVAL, false);
-        let map = seat.master.latest();
+    pub fn replan(&mut self, now: Time, wall: WallTime, view: MasterView<'_>) -> Option<Command> {
+        (self.next_replan_at, self.has_new_reports) = (now + REPLAN_INTERVAL, false);
+        let map = view.master.latest();
         self.reports.retain(|node, _| map.node(*node).is_some());
         self.declared_memory
             .retain(|node, _| map.node(*node).is_some() && !self.reports.contains_key(node));
-        self.update_down_nodes(now, down_nodes(&self.health(now, seat)).collect());
-        let facts = self.planning_facts(now, seat);
-        let situation = self.cluster_state(now, wall, seat, &facts);
-        let (plan, outlook) = Self::plan_status(&situation);
+        self.update_down_nodes(now, down_nodes(&self.health(now, view)).collect());
+        let stats = self.planning_stats(now, view);
+        let input = self.plan_input(now, wall, view, &stats);
+        let (plan, status) = Self::plan_status(&input);
         // A new leader assigns no tasks at first, because it does not yet know whether a backup is in progress.
-        let chores = if self.is_warmed_up(now) {
-            backup_tasks::assign_tasks(&situation)
+        let tasks = if self.is_warmed_up(now) {
+            backup_tasks::assign_tasks(&input)
         } else {
             BTreeMap::new()
         };
-        let change = flags::policy_change(&situation);
-        let is_paused = seat.master.policy().is_paused;
-        (self.status, self.tasks) = (outlook, chores);
+        let change = flags::policy_change(&input);
+        let is_paused = view.master.policy().is_paused;
+        (self.status, self.tasks) = (status, tasks);
         self.nodes_to_readmit = plan.nodes_to_readmit.into_iter().filter(|_| !is_paused).collect();
         if change.is_some() {
-            self.next_review_at = now;
+            self.next_replan_at = now;
             return change;
         }
         let wanted = self.pending_step.take();
@@ -160,14 +161,14 @@ impl Supervisor {
         let since_of =
             |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.delay).map(|it| it.1);
         let since = since_of(wanted).unwrap_or(now);
-        let goes_on = since_of(self.last_step).is_some_and(|at| now < at + FOLLOW_UP_WINDOW);
-        // A node that has not reported yet may be too small for what the step gives it.
+        let is_follow_up = since_of(self.last_step).is_some_and(|at| now < at + FOLLOW_UP_WINDOW);
+        // Wait for all nodes' reports, because an unreported node may lack memory for the data that the step assigns it.
         let knows_all = self.is_warmed_up(now)
             || map
                 .nodes
                 .iter()
-                .all(|it| self.reports.contains_key(&it.id) || facts.down.contains(&it.id));
-        if now < since + next.delay && !goes_on || !knows_all {
+                .all(|it| self.reports.contains_key(&it.id) || stats.down_nodes.contains(&it.id));
+        if now < since + next.delay && !is_follow_up || !knows_all {
             self.pending_step = Some((next.delay, since));
             return None;
         }
@@ -182,29 +183,29 @@ impl Supervisor {
     pub fn layout_command(
         &self,
         now: Time,
-        seat: View<'_>,
+        view: MasterView<'_>,
         layout: Layout,
-    ) -> Result<Command, Violation> {
-        let (facts, command) = (self.planning_facts(now, seat), Command::Arrange(layout));
+    ) -> Result<Command, SafetyViolation> {
+        let (stats, command) = (self.planning_stats(now, view), Command::Arrange(layout));
         // A new cluster is empty, and its nodes may not have reported yet.
         if layout == Layout::New || self.first_report_at.is_none() {
-            return Ok(adjust_command(&facts, seat, command, Initiator::Cluster).command);
+            return Ok(adjust_command(&stats, view, command, Initiator::Cluster).command);
         }
-        admit_step(&facts, seat, command)
+        admit_step(&stats, view, command)
     }
 
     /// Accepts, rejects or defers an operator's command. `down` holds the nodes that the leader cannot reach.
     pub fn admit(
         &mut self,
         now: Time,
-        seat: View<'_>,
+        view: MasterView<'_>,
         down: &BTreeSet<NodeId>,
         request: &Request,
     ) -> Verdict {
         if now < self.recheck_at {
             return Verdict::Deferred;
         }
-        let map = seat.master.latest();
+        let map = view.master.latest();
         if let Command::AddNode(node) | Command::AddNodeIn(node, _) = &request.command
             && map.node(node.id).is_none()
         {
@@ -213,9 +214,9 @@ impl Supervisor {
             self.declared_memory.remove(&node.id);
             self.declared_memory.extend(request.new_node_memory.map(|memory| (node.id, memory)));
         }
-        let facts = self.stats(now, map, down.clone());
+        let stats = self.stats(now, map, down.clone());
         let AdjustedCommand { command, new_state, check_result } =
-            adjust_command(&facts, seat, request.command.clone(), Initiator::Operator);
+            adjust_command(&stats, view, request.command.clone(), Initiator::Operator);
         let goes_by_sizes = copies_slots(map, &new_state.map)
             || check_result.is_err()
             || new_state.map.has_drained_members();
@@ -224,20 +225,20 @@ impl Supervisor {
         }
         let will_load = |group| {
             let all = group_members(map, group);
-            facts.sizes.loading_groups.contains(&group)
+            stats.sizes.loading_groups.contains(&group)
                 && 2 * all.iter().filter(|it| !down.contains(it)).count() > all.len()
         };
         match check_result {
-            Err(Violation::UnknownSize(group)) if !request.is_forced && will_load(group) => {
-                self.recheck_at = now + REVIEW_INTERVAL;
+            Err(SafetyViolation::UnknownSize(group)) if !request.is_forced && will_load(group) => {
+                self.recheck_at = now + REPLAN_INTERVAL;
                 Verdict::Deferred
             }
-            Err(objection) if !request.is_forced => {
-                let Some(leftovers) = blocked_by_leftovers(facts, seat, &request.command) else {
-                    return Verdict::Refused(objection);
+            Err(violation) if !request.is_forced => {
+                let Some(leftovers) = blocked_by_leftovers(stats, view, &request.command) else {
+                    return Verdict::Refused(violation);
                 };
                 let until = request.time + DELETION_TIMEOUT;
-                self.recheck_at = until.min(now + REVIEW_INTERVAL);
+                self.recheck_at = until.min(now + REPLAN_INTERVAL);
                 if now < until { Verdict::Deferred } else { Verdict::Refused(leftovers) }
             }
             _ => Verdict::Admitted(command),
@@ -253,7 +254,7 @@ impl Supervisor {
         down: &BTreeSet<NodeId>,
     ) -> bool {
         let is_awaited = |node: &NodeId| match self.reports.get(node) {
-            Some(heard) => heard.is_fresh(now) && heard.received_at <= then,
+            Some(report) => report.is_fresh(now) && report.received_at <= then,
             None => !self.is_warmed_up(now),
         };
         let mut up = map.nodes.iter().map(|node| node.id).filter(|node| !down.contains(node));
@@ -281,8 +282,9 @@ impl Supervisor {
     pub fn respond(&mut self, node: NodeId, own: NodeId) -> PlanStatus {
         let mut chores = self.tasks.remove(&node).unwrap_or_default();
         // Treat the node as busy with its new tasks until its next report.
-        if let Some(heard) = self.reports.get_mut(&node).filter(|_| chores != Tasks::default()) {
-            heard.state.backup.is_busy = true;
+        if let Some(report) = self.reports.get_mut(&node).filter(|_| chores != NodeTasks::default())
+        {
+            report.state.backup.is_busy = true;
         }
         if node == own {
             chores.readmit.clone_from(&self.nodes_to_readmit);
@@ -291,30 +293,30 @@ impl Supervisor {
     }
 
     /// Computes the current plan status for an operator.
-    pub fn status(&self, now: Time, wall: WallTime, seat: View<'_>) -> PlanStatus {
-        Self::plan_status(&self.cluster_state(now, wall, seat, &self.planning_facts(now, seat))).1
+    pub fn status(&self, now: Time, wall: WallTime, view: MasterView<'_>) -> PlanStatus {
+        Self::plan_status(&self.plan_input(now, wall, view, &self.planning_stats(now, view))).1
     }
 
-    fn plan_status(situation: &PlanInput<'_>) -> (Plan, PlanStatus) {
-        let plan = Plan::compute(situation);
+    fn plan_status(input: &PlanInput<'_>) -> (Plan, PlanStatus) {
+        let plan = Plan::compute(input);
         let readmits = plan
             .nodes_to_readmit
             .first()
             .map(|node| format!("{node} has a new data directory: let it in"));
-        let outlook = PlanStatus {
-            policy: situation.policy.clone(),
+        let status = PlanStatus {
+            policy: input.policy.clone(),
             next: plan.next_step.as_ref().and_then(CheckedStep::description).or(readmits),
-            waits: plan.wait_reasons.iter().cloned().chain(flags::wait_reason(situation)).collect(),
-            spreading: describe_spreading(situation),
-            steps: situation.view.master.last_steps(),
-            backups: situation
+            waits: plan.wait_reasons.iter().cloned().chain(flags::wait_reason(input)).collect(),
+            spreading: describe_spreading(input),
+            steps: input.view.master.last_steps(),
+            backups: input
                 .view
                 .master
                 .catalogue()
-                .status(backup_tasks::last_failure(situation), situation.now.0 / 1_000),
-            chores: Tasks::default(),
+                .status(backup_tasks::last_failure(input), input.now.0 / 1_000),
+            chores: NodeTasks::default(),
         };
-        (plan, outlook)
+        (plan, status)
     }
 
     /// Returns the unexpired reports, oldest first, so that the newer one wins if two nodes claim to lead a group.
@@ -333,12 +335,16 @@ impl Supervisor {
     }
 
     /// Collects the inputs for automatic steps. A node that only the leader cannot reach is kept, but gets no data.
-    fn planning_facts(&self, now: Time, View { master, leader, .. }: View<'_>) -> Stats {
+    fn planning_stats(
+        &self,
+        now: Time,
+        MasterView { master, leader, .. }: MasterView<'_>,
+    ) -> Stats {
         let missed = self.reports.get(&leader).into_iter().flat_map(|it| &it.state.down);
         self.stats(now, master.latest(), missed.map(|it| it.0).collect())
     }
 
-    fn stats(&self, now: Time, map: &ShardMap, down: BTreeSet<NodeId>) -> Stats {
+    fn stats(&self, now: Time, map: &ShardMap, down_nodes: BTreeSet<NodeId>) -> Stats {
         let fresh = self.fresh_reports(now);
         // The cluster-wide memory settings also apply to a node that has not received them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
@@ -363,25 +369,25 @@ impl Supervisor {
             (*node, others.copied().collect())
         });
         let owners = map.slot_counts();
-        let stranded = map.groups.iter().filter(|it| {
-            let lost = it.members.iter().filter(|node| down.contains(node)).count();
+        let quorumless = map.groups.iter().filter(|it| {
+            let lost = it.members.iter().filter(|node| down_nodes.contains(node)).count();
             !owners.contains_key(&it.id)
                 && (2 * lost >= it.members.len() || self.quorumless_groups.contains(&it.id))
         });
         Stats {
-            quorumless: stranded.map(|it| it.id).collect(),
+            quorumless_groups: quorumless.map(|it| it.id).collect(),
             sizes: self.sizes.estimate(map, &fresh),
             capacities: declared.chain(reported).collect(),
             leftover_sizes: unmapped.collect(),
-            down,
+            down_nodes,
         }
     }
 
     fn health(
         &self,
         now: Time,
-        View { master, leader, .. }: View<'_>,
-    ) -> BTreeMap<NodeId, Health<'_>> {
+        MasterView { master, leader, .. }: MasterView<'_>,
+    ) -> BTreeMap<NodeId, NodeHealth<'_>> {
         let usage = self.usage_by_group(now);
         let reached: BTreeSet<_> = usage.values().flat_map(|it| &it.reached).collect();
         let mut silences = BTreeMap::<NodeId, Vec<u64>>::new();
@@ -390,9 +396,9 @@ impl Supervisor {
         }
         let seconds_since = |then: Time| now.since(then).0 / 1_000_000;
         let mut health = |node: NodeId| {
-            let heard = self.reports.get(&node);
-            if let Some(heard) = heard.filter(|it| it.is_fresh(now)) {
-                return Health::Up(seconds_since(heard.up_since), &heard.state);
+            let report = self.reports.get(&node);
+            if let Some(report) = report.filter(|it| it.is_fresh(now)) {
+                return NodeHealth::Up(seconds_since(report.up_since), &report.state);
             }
             let is_missed = self
                 .reports
@@ -404,23 +410,23 @@ impl Supervisor {
                 Some(mut seconds) => {
                     seconds.sort_unstable();
                     let median = seconds[seconds.len() / 2];
-                    let later = heard
+                    let later = report
                         .map(|it| it.received_at)
                         .max(self.downtime_reset_at.get(&node).copied());
-                    Health::Down(later.map_or(median, |it| median.min(seconds_since(it))))
+                    NodeHealth::Down(later.map_or(median, |it| median.min(seconds_since(it))))
                 }
-                None => Health::NotReporting,
+                None => NodeHealth::NotReporting,
             }
         };
         master.latest().nodes.iter().map(|node| (node.id, health(node.id))).collect()
     }
 
-    fn cluster_state<'a>(
+    fn plan_input<'a>(
         &'a self,
         now: Time,
         wall: WallTime,
-        view: View<'a>,
-        facts: &'a Stats,
+        view: MasterView<'a>,
+        stats: &'a Stats,
     ) -> PlanInput<'a> {
         let (master, map) = (view.master, view.master.latest());
         let refused =
@@ -430,43 +436,48 @@ impl Supervisor {
             map,
             policy: master.policy(),
             now: wall,
-            observed_s: self.first_report_at.map_or(0, |began| now.since(began).0 / 1_000_000),
+            since_first_report_s: self
+                .first_report_at
+                .map_or(0, |began| now.since(began).0 / 1_000_000),
             health: self.health(now, view),
             rejected_nodes: refused.filter(|&node| map.node(node).is_some()).collect(),
             group_usage: self.usage_by_group(now),
-            facts,
-            group_bytes: facts.sizes.by_group(map),
+            stats,
+            group_bytes: stats.sizes.by_group(map),
             slot_counts: map.slot_counts(),
         }
     }
 }
 
 /// Returns the error for a command that passes the safety check only once leftover replicas are deleted.
-fn blocked_by_leftovers(mut facts: Stats, seat: View<'_>, command: &Command) -> Option<Violation> {
-    let sizes = facts.leftover_sizes.keys().map(|&node| (facts.used_bytes(node, 0), node));
+fn blocked_by_leftovers(
+    mut stats: Stats,
+    view: MasterView<'_>,
+    command: &Command,
+) -> Option<SafetyViolation> {
+    let sizes = stats.leftover_sizes.keys().map(|&node| (stats.used_bytes(node, 0), node));
     let (bytes, node) = sizes.max().filter(|it| it.0 > 0)?;
-    facts.leftover_sizes.clear();
-    let verdict = adjust_command(&facts, seat, command.clone(), Initiator::Operator).check_result;
-    verdict.is_ok().then_some(Violation::LeftoverReplicas { node, bytes })
+    stats.leftover_sizes.clear();
+    let verdict = adjust_command(&stats, view, command.clone(), Initiator::Operator).check_result;
+    verdict.is_ok().then_some(SafetyViolation::LeftoverReplicas { node, bytes })
 }
 
 /// The nodes that are down, and for how many seconds.
-fn down_nodes(health: &BTreeMap<NodeId, Health<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
+fn down_nodes(health: &BTreeMap<NodeId, NodeHealth<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
     health.iter().filter_map(|(&node, it)| {
-        if let Health::Down(seconds) = *it { Some((node, seconds)) } else { None }
+        if let NodeHealth::Down(seconds) = *it { Some((node, seconds)) } else { None }
     })
 }
 
 /// Describes when memory use will spread the slots over more groups, if they are still kept together.
-fn describe_spreading(situation: &PlanInput<'_>) -> Option<String> {
-    let (share, node) = situation.fullest_node().filter(|_| situation.map.layout.is_automatic())?;
-    let owners = situation.groups().filter(|it| situation.slot_counts.contains_key(&it.id));
+fn describe_spreading(input: &PlanInput<'_>) -> Option<String> {
+    let (share, node) = input.fullest_node().filter(|_| input.map.layout.is_automatic())?;
+    let owners = input.groups().filter(|it| input.slot_counts.contains_key(&it.id));
     let holders: BTreeSet<_> = owners.flat_map(|it| &it.members).collect();
     let spares: Vec<_> =
-        situation.candidates().into_iter().filter(|it| !holders.contains(it)).collect();
-    let whither = if spares.is_empty() { "nodes that join".to_owned() } else { join(spares) };
-    let seconds =
-        situation.group_bytes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
+        input.candidates().into_iter().filter(|it| !holders.contains(it)).collect();
+    let targets = if spares.is_empty() { "nodes that join".to_owned() } else { join(spares) };
+    let seconds = input.group_bytes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
     let restart = if seconds < SLOW_RESTART_S {
         String::new()
     } else {
@@ -476,7 +487,7 @@ fn describe_spreading(situation: &PlanInput<'_>) -> Option<String> {
         )
     };
     Some(format!(
-        "They spread to {whither} once a node uses over half of its memory; {node} uses {}%.{restart}",
+        "They spread to {targets} once a node uses over half of its memory; {node} uses {}%.{restart}",
         share.percent()
     ))
 }

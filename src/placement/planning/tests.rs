@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{ClusterVersion, GroupId, NodeId, Slot, Time, WallTime};
 
 use super::*;
-use crate::gathering::tests::node_info;
+use crate::layout_owners::tests::node_info;
 use crate::{
-    BackupEntry, BackupName, CatalogueChange, Command, GroupInfo, Layout, META, Master, Overrides,
-    PolicyChange, Refusal, Schedule, ShardMap, Step, Tasks,
+    BackupEntry, BackupName, CatalogueChange, Command, GroupInfo, Layout, META, Master, NodeTasks,
+    Overrides, PolicyChange, Refusal, Schedule, ShardMap, Step,
 };
 
 const SLOT_BYTES: u64 = 64 << 10;
@@ -37,7 +37,7 @@ struct World {
     leftover_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
     version: ClusterVersion,
     steps: Vec<String>,
-    tasks: Vec<(NodeId, Tasks)>,
+    tasks: Vec<(NodeId, NodeTasks)>,
 }
 
 impl World {
@@ -181,12 +181,13 @@ impl World {
                 self.supervisor.record_report(now, map, node, state);
             }
             let settled_groups = &map.all_groups().map(|it| it.id).collect();
-            let view = View { master: &self.master, version: self.version, leader, settled_groups };
+            let view =
+                MasterView { master: &self.master, version: self.version, leader, settled_groups };
             let command = self.supervisor.replan(now, WallTime(now.0), view);
             command.inspect(|command| self.apply_and_check(command));
             let tasks_of = |node| (node, self.supervisor.respond(node, leader).chores);
             let tasks = up.into_iter().take(9).map(tasks_of);
-            self.tasks.extend(tasks.filter(|it| it.1 != Tasks::default()));
+            self.tasks.extend(tasks.filter(|it| it.1 != NodeTasks::default()));
         }
         std::mem::take(&mut self.steps)
     }
@@ -207,9 +208,9 @@ impl World {
     fn assert_none_is_overfilled(&self, before: &BTreeMap<NodeId, u64>, command: &Command) {
         for (node, bytes) in self.bytes_by_node() {
             let memory = self.reports[&node].memory;
-            let is_well =
+            let is_ok =
                 bytes <= before.get(&node).copied().unwrap_or(0) || bytes <= memory / 100 * 92;
-            assert!(is_well, "{node} gets {bytes} of {memory} by {command:?}");
+            assert!(is_ok, "{node} gets {bytes} of {memory} by {command:?}");
         }
     }
 
@@ -478,7 +479,7 @@ fn replicas_and_the_leaders_zone_change_online() {
     let mut world = World::new_converged(6, 3);
     let replicas = |count| Overrides { replicas: Some(count), ..Overrides::default() };
     for count in [7, 4] {
-        let refusal = Refusal::Replicas { replicas: count.into(), nodes: 6 };
+        let refusal = Refusal::InvalidReplicaCount { replicas: count.into(), nodes: 6 };
         assert_eq!(world.set_policy(replicas(count)), Err(refusal));
     }
     for count in [5, 1, 3] {

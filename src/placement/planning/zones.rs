@@ -2,36 +2,36 @@
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
-use super::cluster_state::{MoveBatch, PlanInput, Proposal};
 use super::formatting::join;
+use super::plan_input::{MoveBatch, PlanInput, Proposal};
 use crate::{Action, GroupInfo};
 
 /// Moves replicas to zones that have fewer replicas of the same group.
 pub(super) fn spread_across_zones(
-    situation: &PlanInput<'_>,
+    input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<Proposal> {
-    let (policy, takers) = (situation.policy, situation.candidates());
-    let unknown: Vec<_> = takers.iter().filter(|node| !policy.zones.contains_key(node)).collect();
+    let (policy, targets) = (input.policy, input.candidates());
+    let unknown: Vec<_> = targets.iter().filter(|node| !policy.zones.contains_key(node)).collect();
     if !unknown.is_empty() {
         // Wait until all nodes have a zone, because a node without one may be in any zone.
         let note = format!("replicas are spread over zones once {} has a --zone", join(unknown));
         waits.extend((!policy.zones.is_empty()).then_some(note));
         return None;
     }
-    let mut batch = MoveBatch::new(situation);
-    let is_known = |group: GroupId| !situation.facts.sizes.unreported_groups.contains(&group);
-    for group in situation.groups().filter(|it| !policy.is_fixed(it.id) && is_known(it.id)) {
-        let (mut members, weight) = (group.members.clone(), situation.footprint(group.id));
+    let mut batch = MoveBatch::new(input);
+    let is_known = |group: GroupId| !input.stats.sizes.unreported_groups.contains(&group);
+    for group in input.groups().filter(|it| !policy.skips_balancing(it.id) && is_known(it.id)) {
+        let (mut members, footprint) = (group.members.clone(), input.footprint(group.id));
         loop {
-            let crowd = |node: NodeId| policy.in_zone(&members, node, node);
+            let zone_peers = |node: NodeId| policy.in_zone(&members, node, node);
             let cost = |&node: &NodeId| {
-                (crowd(node), batch.fullness(node, weight), node != group.preferred_leader)
+                (zone_peers(node), batch.fullness(node, footprint), node != group.preferred_leader)
             };
-            let from = members.iter().copied().max_by_key(cost).filter(|&it| crowd(it) > 0);
+            let from = members.iter().copied().max_by_key(cost).filter(|&it| zone_peers(it) > 0);
             let step = from.and_then(|from| {
-                let to = batch.pick_target_node(group.id, &members, from, &takers)?;
-                (policy.in_zone(&members, to, from) < crowd(from)).then_some((from, to))
+                let to = batch.pick_target_node(group.id, &members, from, &targets)?;
+                (policy.in_zone(&members, to, from) < zone_peers(from)).then_some((from, to))
             });
             if !step.is_some_and(|(from, to)| batch.replace(group.id, &mut members, from, to)) {
                 break;
@@ -45,15 +45,15 @@ pub(super) fn spread_across_zones(
 }
 
 /// Changes preferred leaders after a node's `--zone` has moved it into or out of the preferred leader zone.
-pub(super) fn move_leaders(situation: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
-    let policy = situation.policy;
-    let is_astray = |it: &&GroupInfo| {
-        !policy.is_fixed(it.id)
+pub(super) fn move_leaders(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+    let policy = input.policy;
+    let is_misplaced = |it: &&GroupInfo| {
+        !policy.skips_balancing(it.id)
             && !policy.electable_members(&it.members).contains(&it.preferred_leader)
     };
-    let astray: Vec<_> = situation.groups().filter(is_astray).map(|it| it.id).collect();
-    let reason = format!("have {} led in zone {}", join(&astray), policy.leader_zone);
-    // An empty `Place` suffices, because applying it replaces ineligible leaders.
+    let misplaced: Vec<_> = input.groups().filter(is_misplaced).map(|it| it.id).collect();
+    let reason = format!("have {} led in zone {}", join(&misplaced), policy.leader_zone);
+    // A `Place` action without groups suffices, because applying it replaces all ineligible leaders.
     let action = Action::Place { groups: Vec::new(), lost_nodes: Vec::new() };
-    (!astray.is_empty()).then_some(Proposal { reason, action, delay: Micros(0) })
+    (!misplaced.is_empty()).then_some(Proposal { reason, action, delay: Micros(0) })
 }

@@ -29,15 +29,15 @@ use crate::state::{Raft, Role};
 use crate::types::{Bug, Message, MessageBody, Output};
 
 impl Raft {
-    /// Handles the report that `peer` is reachable as process `run`, which implies a new connection.
+    /// Handles the failure detector's report that `peer` is up as process `run_id`, which implies a new connection.
     pub(crate) fn handle_peer_up(
         &mut self,
         now: Time,
         peer: NodeId,
-        run: u64,
+        run_id: u64,
         output: &mut Output,
     ) {
-        if !self.liveness.record(peer, Some(run)) {
+        if !self.liveness.record(peer, Some(run_id)) {
             return;
         }
         self.handle_peer_reset(now, peer, output);
@@ -48,11 +48,11 @@ impl Raft {
         match follower.leader {
             Some(leader) if leader != peer => {}
             Some(_) if self.config.has_bug(Bug::AnotherLifeLeads) => {}
-            Some(_) if follower.leader_run_id.is_some_and(|known| known != run) => {
+            Some(_) if follower.leader_run_id.is_some_and(|known| known != run_id) => {
                 self.handle_leader_loss(now, output);
             }
             // The leader of an idle group sends no heartbeats, so the follower must ask for one (scylla#10379).
-            _ if self.may_send_to(now, peer) => self.ask_who_leads(peer, output),
+            _ if self.may_send_to(now, peer) => self.send_leader_query(peer, output),
             _ => {}
         }
     }
@@ -120,10 +120,10 @@ impl Raft {
         let Some(leader) = follower.leader.filter(|_| !follower.suspects_leader) else { return };
         follower.suspects_leader = true;
         follower.election_at = election_at;
-        self.ask_who_leads(leader, output);
+        self.send_leader_query(leader, output);
     }
 
-    /// Checks on a leader that has been silent for an election timeout. Called when another member requests votes.
+    /// Suspects the leader if it has been silent for an election timeout. Called when another member requests votes.
     pub(crate) fn suspect_leader_if_silent(&mut self, now: Time, output: &mut Output) {
         let Role::Follower(follower) = &self.role else { return };
         if now >= follower.last_contact + self.config.election_timeout {
@@ -135,13 +135,13 @@ impl Raft {
     pub(crate) fn shows_leader_resigned(&self, message: &Message) -> bool {
         let from_leader = self.leader() == Some(message.from);
         let term = self.hard_state.term;
-        let says_so = match message.body {
+        let has_resigned = match message.body {
             MessageBody::PreVote { .. } | MessageBody::Vote { .. } => message.term > term,
-            // A `WhoLeads` from an earlier term may predate the sender's election.
+            // Ignore a leader query (`WhoLeads`) from an earlier term, which may have been sent before the election.
             MessageBody::WhoLeads => message.term >= term,
             _ => false,
         };
-        from_leader && says_so
+        from_leader && has_resigned
     }
 
     /// Forgets a leader that is known to have failed or stepped down, and schedules an early election.
@@ -167,10 +167,11 @@ impl Raft {
     /// node's leaderships spread over the other nodes.
     fn campaign_rank(&self) -> u64 {
         let group = u64::from(self.config.group.0);
-        let turn = |node: NodeId| (node.0 ^ group).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        let own = self.config.node;
-        let others = self.membership.current().other_voters(own);
-        let before = |&node: &NodeId| !self.liveness.is_down(node) && turn(node) < turn(own);
+        let order_key = |node: NodeId| (node.0 ^ group).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let own_id = self.config.node;
+        let others = self.membership.current().other_voters(own_id);
+        let before =
+            |&node: &NodeId| !self.liveness.is_down(node) && order_key(node) < order_key(own_id);
         others.filter(before).count() as u64
     }
 

@@ -37,31 +37,32 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role
             && std::mem::take(&mut leader.quiescent)
         {
-            leader.peers.iter_mut().for_each(|peer| peer.wake(now));
+            leader.peers.iter_mut().for_each(|peer| peer.reset_timers(now));
         }
     }
 
     /// Whether the failure detector reports a quorum as up, counting this replica.
     pub(crate) fn has_live_quorum(&self) -> bool {
         let up = |node| node == self.config.node || self.liveness.is_up(node);
-        quorum::reached(self.membership.current(), up) == Some(true)
+        quorum::quorum_value(self.membership.current(), up) == Some(true)
     }
 
-    pub(crate) fn ask_who_leads(&self, to: NodeId, output: &mut Output) {
+    pub(crate) fn send_leader_query(&self, to: NodeId, output: &mut Output) {
         self.send(to, MessageBody::WhoLeads, output);
     }
 
-    /// Sends `WhoLeads` to all voters if no leader is known, at most once per heartbeat interval.
-    pub(crate) fn look_for_leader(&mut self, now: Time, output: &mut Output) {
+    /// Asks all voters who the leader is (`WhoLeads`) if none is known, at most once per heartbeat interval.
+    pub(crate) fn discover_leader(&mut self, now: Time, output: &mut Output) {
         let interval = self.config.heartbeat_interval;
         let Role::Follower(follower) = &mut self.role else { return };
-        let asked_lately = follower.leader_queried_at.is_some_and(|asked| now < asked + interval);
-        if !self.config.shared_detector || follower.leader.is_some() || asked_lately {
+        let is_throttled =
+            follower.leader_queried_at.is_some_and(|queried_at| now < queried_at + interval);
+        if !self.config.shared_detector || follower.leader.is_some() || is_throttled {
             return;
         }
         follower.leader_queried_at = Some(now);
         for voter in self.membership.current().other_voters(self.config.node) {
-            self.ask_who_leads(voter, output);
+            self.send_leader_query(voter, output);
         }
     }
 
@@ -82,21 +83,21 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last_index();
         // Keep sending heartbeats until each future voter reports applying the configuration; reports can be lost.
-        let awaited = |peer: &Progress| {
+        let apply_lags = |peer: &Progress| {
             let staged = self.configuration();
             staged.voters_next.contains(&peer.node)
-                && peer.state_ready_index < self.configuration_index()
+                && peer.config_applied_index < self.configuration_index()
         };
-        let settled = |peer: &Progress| {
+        let is_synced = |peer: &Progress| {
             let is_caught_up = peer.is_caught_up(last) && peer.reported_commit == last;
-            !self.liveness.is_up(peer.node) || is_caught_up && !awaited(peer)
+            !self.liveness.is_up(peer.node) || is_caught_up && !apply_lags(peer)
         };
         self.config.shared_detector
             && self.log.commit_index() == last
             && !self.membership.current().is_joint()
             && leader.transfer.is_none()
             && leader.reads.awaited_round().is_none()
-            && leader.peers.iter().all(settled)
+            && leader.peers.iter().all(is_synced)
             && self.has_live_quorum()
     }
 }

@@ -21,7 +21,7 @@ impl Raft {
         if !self.config.has_bug(Bug::TermNotStored) {
             output.hard_state = Some(self.hard_state);
         }
-        self.enter_follower(now, leader);
+        self.set_follower_role(now, leader);
     }
 
     /// Becomes a follower in the current term.
@@ -32,12 +32,12 @@ impl Raft {
         output: &mut Output,
     ) {
         self.leave_role(now, output);
-        self.enter_follower(now, leader);
+        self.set_follower_role(now, leader);
     }
 
     /// Sets the follower role. A follower that learns of no leader keeps its election deadline: if every higher
     /// term reset the timer, a candidate that cannot win could keep all other replicas from campaigning.
-    fn enter_follower(&mut self, now: Time, leader: Option<NodeId>) {
+    fn set_follower_role(&mut self, now: Time, leader: Option<NodeId>) {
         assert_ne!(leader, Some(self.config.node), "follows itself");
         let election_at = match &self.role {
             Role::Follower(follower) if leader.is_none() => follower.election_at,

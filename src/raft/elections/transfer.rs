@@ -30,8 +30,8 @@ impl Raft {
     ) -> Result<(), TransferError> {
         let leader = self.leader();
         let voter = self.configuration().is_incoming(to);
-        let hangs = self.config.has_bug(Bug::LostTransferHangs);
-        let deadline = if hangs { NEVER } else { now + self.config.election_timeout };
+        let no_timeout = self.config.has_bug(Bug::LostTransferHangs);
+        let deadline = if no_timeout { NEVER } else { now + self.config.election_timeout };
         let Role::Leader(role) = &mut self.role else {
             return Err(TransferError::NotLeader { leader });
         };
@@ -63,8 +63,9 @@ impl Raft {
     /// goes to the preferred leader, which saves a second transfer. Returns `None` unless this replica leads.
     pub fn successor(&self, is_live: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
-        let may = |node| self.configuration().is_incoming(node) && is_live(node);
-        let voters = leader.peers.iter().filter(|peer| may(peer.node) && !peer.quorum_excluded);
+        let is_eligible = |node| self.configuration().is_incoming(node) && is_live(node);
+        let voters =
+            leader.peers.iter().filter(|peer| is_eligible(peer.node) && !peer.quorum_excluded);
         let preferred = |node| self.config.preferred_leader == Some(node);
         // Remaining ties go to the lowest node ID, so that the choice is deterministic.
         let best = voters.rev().max_by_key(|peer| (peer.quorum_match_index, preferred(peer.node)));
@@ -83,7 +84,7 @@ impl Raft {
             transfer.timeout_now_sent = true;
             // Rule: `TimeoutNow` ends the lease. The target can be elected at once, which would make lease reads stale.
             leader.lease.revoke();
-            output.messages.push(sender.message(peer, MessageBody::TimeoutNow));
+            output.messages.push(sender.build_message(peer, MessageBody::TimeoutNow));
         }
     }
 
@@ -105,6 +106,6 @@ impl Raft {
     /// keep following this replica, because its node is still up.
     pub(crate) fn step_down(&mut self, now: Time, output: &mut Output) {
         self.become_follower(now, None, output);
-        self.look_for_leader(now, output);
+        self.discover_leader(now, output);
     }
 }

@@ -18,8 +18,8 @@
 use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time};
 
 use crate::state::{
-    Candidacy, EntryId, Leader, LeaderLease, Progress, Raft, ReadRounds, ReadTargets, Role, Tally,
-    is_restart_marker, quorum,
+    CandidateState, EntryId, Leader, LeaderLease, Progress, Raft, ReadRounds, ReadTargets, Role,
+    VoteResult, is_restart_marker, quorum,
 };
 use crate::types::{Bug, Entry, EntryKind, HardState, Message, MessageBody, Output, RoleKind};
 
@@ -79,11 +79,12 @@ impl Raft {
 
     fn become_pre_candidate(&mut self, now: Time, output: &mut Output) {
         self.leave_role(now, output);
-        let own = self.config.node;
+        let own_id = self.config.node;
         let election_at = now + self.random_election_timeout();
-        let candidacy = Candidacy { votes: vec![(own, true)], election_at, is_transfer: false };
+        let candidacy =
+            CandidateState { votes: vec![(own_id, true)], election_at, is_transfer: false };
         self.role = Role::PreCandidate(candidacy);
-        if quorum::tally_votes(self.membership.current(), &[(own, true)]) == Tally::Won {
+        if quorum::tally_votes(self.membership.current(), &[(own_id, true)]) == VoteResult::Won {
             self.become_candidate(now, false, output);
         } else {
             self.request_votes(output);
@@ -93,12 +94,12 @@ impl Raft {
     fn become_candidate(&mut self, now: Time, is_transfer: bool, output: &mut Output) {
         assert_eq!(self.doubt(), None, "stands although it may have voted in the next term");
         self.leave_role(now, output);
-        let own = self.config.node;
-        self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(own) };
+        let own_id = self.config.node;
+        self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(own_id) };
         output.hard_state = Some(self.hard_state);
         let election_at = now + self.random_election_timeout();
-        self.role = Role::Candidate(Candidacy { votes: Vec::new(), election_at, is_transfer });
-        let vote = self.message(own, MessageBody::VoteResponse { granted: true });
+        self.role = Role::Candidate(CandidateState { votes: Vec::new(), election_at, is_transfer });
+        let vote = self.build_message(own_id, MessageBody::VoteResponse { granted: true });
         output.messages_after_durable.push(vote);
         self.request_votes(output);
     }
@@ -133,10 +134,10 @@ impl Raft {
                 let transfer = candidacy.is_transfer;
                 let body = MessageBody::Vote { last_index, last_term, transfer };
                 if self.config.has_bug(Bug::RequestBeforeDurable) {
-                    return output.messages.push(self.message(to, body));
+                    return output.messages.push(self.build_message(to, body));
                 }
                 // Rule: the new term is durable first. Otherwise a restarted candidate could reuse it, and lead it twice.
-                output.messages_after_durable.push(self.message(to, body));
+                output.messages_after_durable.push(self.build_message(to, body));
             }
             Role::Follower(_) | Role::Leader(_) => unreachable!("only candidates ask"),
         }
@@ -157,8 +158,8 @@ impl Raft {
         }
         match &self.role {
             Role::Follower(follower) => {
-                let lately = now < follower.last_contact + self.config.election_timeout;
-                follower.leader.is_some() && (lately || self.leader_is_alive())
+                let is_recent = now < follower.last_contact + self.config.election_timeout;
+                follower.leader.is_some() && (is_recent || self.leader_is_alive())
             }
             Role::PreCandidate(_) => self.config.has_bug(Bug::PreCandidateAnswersNobody),
             Role::Candidate(_) => false,
@@ -181,7 +182,7 @@ impl Raft {
     ) {
         let free = term > self.hard_state.term || self.may_vote_for(from);
         let granted = free && self.may_vote() && self.log.is_no_newer_than(last.index, last.term);
-        let mut response = self.message(from, MessageBody::PreVoteResponse { granted });
+        let mut response = self.build_message(from, MessageBody::PreVoteResponse { granted });
         if granted {
             response.term = term;
         }
@@ -221,7 +222,7 @@ impl Raft {
                 }
             }
         }
-        let response = self.message(from, MessageBody::VoteResponse { granted });
+        let response = self.build_message(from, MessageBody::VoteResponse { granted });
         if self.config.has_bug(Bug::VoteBeforeDurable) {
             return output.messages.push(response);
         }
@@ -253,12 +254,12 @@ impl Raft {
     ) {
         let current = self.hard_state.term;
         let expected = if granted { current.next() } else { current };
-        let outsider = !self.membership.current().is_voter(from);
+        let is_non_voter = !self.membership.current().is_voter(from);
         if self.config.has_bug(Bug::PreVotesCountAsVotes) && granted && term == current {
             return self.handle_vote_response(now, from, granted, output);
         }
         let Role::PreCandidate(candidacy) = &mut self.role else { return };
-        if outsider || term != expected {
+        if is_non_voter || term != expected {
             return;
         }
         candidacy.record_vote(from, granted);
@@ -266,9 +267,9 @@ impl Raft {
             &self.config.election_voters(self.membership.current()),
             &candidacy.votes,
         ) {
-            Tally::Won => self.become_candidate(now, false, output),
-            Tally::Lost => self.become_follower(now, None, output),
-            Tally::Pending => {}
+            VoteResult::Won => self.become_candidate(now, false, output),
+            VoteResult::Lost => self.become_follower(now, None, output),
+            VoteResult::Pending => {}
         }
     }
 
@@ -279,9 +280,9 @@ impl Raft {
         granted: bool,
         output: &mut Output,
     ) {
-        let outsider = !self.config.election_voters(self.membership.current()).is_voter(from);
+        let is_non_voter = !self.config.election_voters(self.membership.current()).is_voter(from);
         let Role::Candidate(candidacy) = &mut self.role else { return };
-        if outsider {
+        if is_non_voter {
             return;
         }
         if self.config.has_bug(Bug::DuplicateVotesCount) && granted && candidacy.has_voted(from) {
@@ -292,9 +293,9 @@ impl Raft {
             &self.config.election_voters(self.membership.current()),
             &candidacy.votes,
         ) {
-            Tally::Won => self.become_leader(now, output),
-            Tally::Lost => self.become_follower(now, None, output),
-            Tally::Pending => {}
+            VoteResult::Won => self.become_leader(now, output),
+            VoteResult::Lost => self.become_follower(now, None, output),
+            VoteResult::Pending => {}
         }
     }
 

@@ -1,15 +1,15 @@
 //! Load shedding for a replica whose disk or state machine cannot keep up.
 //!
-//! Raft commits by a majority, so nothing in it makes the group wait for one replica, not even for the leader. That
-//! replica would keep every further entry in memory. So it drops appends as if they were lost, and hands its leadership
-//! over. It still answers heartbeats and votes.
+//! Raft commits by a majority, so the group never waits for one slow replica, even the leader. That replica would
+//! accumulate all new entries in memory. So it drops appends as if they were lost, and hands its leadership over. It
+//! still answers heartbeats and votes.
 
 use sunstar_base::{Micros, Time};
 
 use super::super::{Entry, EntryKind, MessageBody};
 
-/// For how many election timeouts after a stall a replica stays unfit to lead.
-const UNFIT_ELECTION_TIMEOUTS: u64 = 5;
+/// How long a replica stays unfit to lead after a disk stall, in election timeouts.
+const STALL_COOLDOWN_TIMEOUTS: u64 = 5;
 
 /// How much work a replica can accept. Each level also declines everything that the previous levels do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,14 +28,15 @@ pub enum Fitness {
 }
 
 impl Fitness {
-    /// Returns when a log write started at `began` counts as stalled. By then an election costs less than waiting.
+    /// Returns when a log write started at `started_at` counts as stalled. By then an election costs less than waiting.
     pub fn stalls_at(began: Time, election_timeout: Micros) -> Time {
         began + election_timeout
     }
 
-    /// Returns until when a replica should not lead after a disk stall at `stalled`, since a slow disk soon stalls again.
+    /// Returns until when a replica should not lead after a disk stall at `stalled_at`, since a slow disk soon stalls
+    /// again.
     pub fn unfit_until(stalled: Time, election_timeout: Micros) -> Time {
-        stalled + Micros(UNFIT_ELECTION_TIMEOUTS * election_timeout.0)
+        stalled + Micros(STALL_COOLDOWN_TIMEOUTS * election_timeout.0)
     }
 
     /// Returns whether a replica at this fitness level drops the message, as if the network had lost it.

@@ -21,53 +21,54 @@
 
 use sunstar_base::{NodeId, Term, Time, WallTime};
 
-/// A follower's log clock slews back by at most the elapsed time divided by this, which far exceeds quartz drift.
+/// A follower corrects its log clock backwards by at most `elapsed / SLEW_DIVISOR`, far more than hardware drifts.
 const SLEW_DIVISOR: u64 = 200;
 
 /// A replica's estimate of its group's log time.
 #[derive(Debug, Default)]
 pub struct LogClock {
-    /// The log time at the local time `base_at`. It advances from there with this node's monotonic clock.
-    base_time: WallTime,
-    base_at: Time,
+    /// The log time at the local time `base_local_time`. It advances from there with this node's monotonic clock.
+    base_log_time: WallTime,
+    base_local_time: Time,
     /// Whether the clock was synchronised since this replica started, so that it accounts for any downtime.
     pub has_counted: bool,
     /// The clocks that other members reported while no leader was known.
     peer_clocks: Vec<(NodeId, Self)>,
-    /// The last term that this replica began as leader.
+    /// The latest term in which this replica became leader.
     pub led: Term,
     /// The latest timestamp seen in the log.
     pub stamp: WallTime,
 }
 
 impl LogClock {
-    /// The log time at `now`.
+    /// Returns the log time that corresponds to the local time `now`.
     #[inline]
     pub fn read(&self, now: Time) -> WallTime {
-        WallTime(self.base_time.0.saturating_add(now.since(self.base_at).0))
+        WallTime(self.base_log_time.0.saturating_add(now.since(self.base_local_time).0))
     }
 
     /// Returns the local time at which log time reaches `time`, which may be in the past.
     pub fn when(&self, time: WallTime) -> Time {
-        Time((self.base_at.0.saturating_add(time.0)).saturating_sub(self.base_time.0))
+        Time((self.base_local_time.0.saturating_add(time.0)).saturating_sub(self.base_log_time.0))
     }
 
-    /// Advances the clock to `time`, unless it is further already.
+    /// Advances the clock to `time`, unless it is already ahead of that.
     #[inline]
     pub fn observe(&mut self, now: Time, time: WallTime) {
         if time > self.read(now) {
-            (self.base_time, self.base_at) = (time, now);
+            (self.base_log_time, self.base_local_time) = (time, now);
         }
     }
 
     /// Moves the clock towards a `time` that the leader reported: forwards at once, backwards slowly.
     #[inline]
     pub fn approach(&mut self, now: Time, time: WallTime) {
-        let slew = now.since(self.base_at).0 / SLEW_DIVISOR;
+        let slew = now.since(self.base_local_time).0 / SLEW_DIVISOR;
         if slew == 0 {
             return self.observe(now, time);
         }
-        (self.base_time, self.base_at) = (time.max(WallTime(self.read(now).0 - slew)), now);
+        (self.base_log_time, self.base_local_time) =
+            (time.max(WallTime(self.read(now).0 - slew)), now);
     }
 
     /// Synchronises the clock with the log time that the leader reported.
@@ -80,24 +81,25 @@ impl LogClock {
     /// Records the log time reported by a member that is not known to lead.
     pub fn hear(&mut self, now: Time, from: NodeId, time: WallTime) {
         self.peer_clocks.retain(|(node, _)| *node != from);
-        self.peer_clocks.push((from, Self { base_time: time, base_at: now, ..Self::default() }));
+        self.peer_clocks
+            .push((from, Self { base_log_time: time, base_local_time: now, ..Self::default() }));
     }
 
-    /// Sets the clock when this replica becomes leader. `walls` returns the members' wall-clock times.
+    /// Sets the clock when this replica becomes leader. `wall_times` returns the members' wall-clock times.
     pub fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
         self.led = term;
-        let mut counted: Vec<WallTime> =
+        let mut times: Vec<WallTime> =
             self.peer_clocks.drain(..).map(|(_, clock)| clock.read(now)).collect();
         let own = self.read(now);
         let time = if self.has_counted {
-            counted.push(own);
-            lower_middle(counted)
+            times.push(own);
+            lower_middle(times)
         } else {
-            let others = lower_middle(counted).or_else(|| lower_middle(walls()));
+            let others = lower_middle(times).or_else(|| lower_middle(walls()));
             // This replica's log clock did not advance while its process was down, so it is only a lower bound.
             others.map(|time| time.max(own))
         };
-        (self.base_time, self.base_at) = (time.unwrap_or(own), now);
+        (self.base_log_time, self.base_local_time) = (time.unwrap_or(own), now);
         self.has_counted = true;
     }
 }

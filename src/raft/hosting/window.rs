@@ -1,10 +1,10 @@
-//! How many bytes may be in flight to one node.
+//! An adaptive flow-control window, which limits the bytes in flight to one node.
 //!
-//! Heartbeats wait behind the bulk data on their link. A fixed window either fills a slow link for seconds, which causes
-//! elections and repeats, or leaves a fast one idle. So the window follows the delay: it is what the link delivers in
-//! about a round trip and a tenth of the election timeout.
+//! Heartbeats queue behind bulk data on the same link. A fixed window either congests a slow link for seconds, causing
+//! elections and retries, or leaves a fast link idle. So the window adapts to the measured delay: it holds the bytes
+//! that the link delivers in about one round trip plus a tenth of the election timeout.
 //!
-//! Source: the idea of a target delay is that of LEDBAT (RFC 6817).
+//! Source: the target delay is an idea from LEDBAT (RFC 6817).
 
 use std::ops::RangeInclusive;
 
@@ -33,7 +33,7 @@ impl Window {
         Self { bytes_range: range, election_timeout, limit_bytes, round_trip, updated_at: Time(0) }
     }
 
-    /// The bytes that may be in flight.
+    /// Returns the current limit on bytes in flight.
     #[inline]
     pub const fn bytes(&self) -> u64 {
         self.limit_bytes

@@ -59,8 +59,8 @@ impl Raft {
         if self.may_have_lost_data() {
             return false;
         }
-        let forgets = self.config.has_bug(Bug::RemovedVoterMayNotStand);
-        let may_count = !self.is_configuration_committed() && !forgets;
+        let has_bug = self.config.has_bug(Bug::RemovedVoterMayNotStand);
+        let may_count = !self.is_configuration_committed() && !has_bug;
         let before = self.membership.previous().filter(|_| may_count);
         self.is_voter_in(self.membership.current()) || before.is_some_and(|c| self.is_voter_in(c))
     }
@@ -68,9 +68,9 @@ impl Raft {
     /// Whether this node, with its current disk, is a voter in `configuration`. Rule: a new disk never campaigns under a
     /// replayed configuration that names its predecessor. It could win without the entries that the old disk acknowledged.
     fn is_voter_in(&self, configuration: &Configuration) -> bool {
-        let (own, incarnation) = (self.config.node, self.config.incarnation);
-        let named = configuration.incarnation_of(own).zip(incarnation);
-        configuration.is_voter(own) && named.is_none_or(|(named, this)| named == this)
+        let (own_id, incarnation) = (self.config.node, self.config.incarnation);
+        let named = configuration.incarnation_of(own_id).zip(incarnation);
+        configuration.is_voter(own_id) && named.is_none_or(|(named, this)| named == this)
     }
 }
 
@@ -83,19 +83,19 @@ mod tests {
 
     #[test]
     fn a_replaced_disk_is_not_electable_unless_forced() {
-        let own = NodeId(1);
+        let own_id = NodeId(1);
         let start = |incarnation| {
             let mut stored = Stored::default();
-            let incarnations = vec![(own, Incarnation(7))];
+            let incarnations = vec![(own_id, Incarnation(7))];
             stored.snapshot.configuration =
-                Configuration { incarnations, ..Configuration::new([own, NodeId(2)]) };
-            let config = RaftConfig { incarnation, ..RaftConfig::new(GroupId(1), own) };
+                Configuration { incarnations, ..Configuration::new([own_id, NodeId(2)]) };
+            let config = RaftConfig { incarnation, ..RaftConfig::new(GroupId(1), own_id) };
             Raft::new(Time(0), config, stored)
         };
         assert!(start(Some(Incarnation(7))).is_electable() && start(None).is_electable());
         let mut new = start(Some(Incarnation(8)));
         assert!(!new.is_electable());
-        new.force_configuration(&[own], &mut Output::default()).expect("it is a member");
+        new.force_configuration(&[own_id], &mut Output::default()).expect("it is a member");
         assert!(new.is_electable());
     }
 }

@@ -147,7 +147,7 @@ impl Raft {
             return;
         }
         if self.configuration().is_joint() {
-            // During a leadership transfer, stay joint: a new entry could make the target lose its election.
+            // Stay in joint consensus during a leadership transfer: a new entry could cost the target its election.
             if self.transfer_target().is_none() {
                 self.leave_joint(now, output);
             } else {
@@ -208,7 +208,7 @@ impl Raft {
     /// Adapts the leader to a new configuration. Pending entries and reads may now have a quorum, or need other voters.
     fn configuration_changed(&mut self, now: Time, output: &mut Output) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.lease.end();
+            leader.lease.expire();
         }
         self.update_peers(now);
         self.send_appends_to_all(now, output);
@@ -219,16 +219,16 @@ impl Raft {
 
     /// Keeps one `Progress` per follower. Removed members stay until their removal commits, so that they learn of it.
     fn update_peers(&mut self, now: Time) {
-        let wanted = self.replication_targets();
+        let targets = self.replication_targets();
         let last_index = self.log.last_index();
         let members = self.membership.current();
         let Role::Leader(leader) = &mut self.role else { return };
         leader.peers.retain(|peer| {
             // Rule: a member's progress is reset when its disk is replaced. Otherwise lost entries would count as stored.
             let replaced = members.incarnation_of(peer.node) != peer.incarnation;
-            wanted.contains(&peer.node) && !(replaced && members.is_member(peer.node))
+            targets.contains(&peer.node) && !(replaced && members.is_member(peer.node))
         });
-        for node in wanted {
+        for node in targets {
             if let Err(at) = leader.peers.binary_search_by_key(&node, |peer| peer.node) {
                 let incarnation = members.incarnation_of(node);
                 let peer = Progress::new(node, last_index, now).with_incarnation(incarnation);
@@ -239,12 +239,12 @@ impl Raft {
 
     /// Returns the nodes to which this replica replicates as leader, in ascending order.
     pub(crate) fn replication_targets(&self) -> Vec<NodeId> {
-        let own = self.config.node;
-        let mut nodes: Vec<NodeId> = self.configuration().other_members(own).collect();
+        let own_id = self.config.node;
+        let mut nodes: Vec<NodeId> = self.configuration().other_members(own_id).collect();
         if !self.is_configuration_committed()
             && let Some(previous) = self.membership.previous()
         {
-            nodes.extend(previous.other_members(own));
+            nodes.extend(previous.other_members(own_id));
             nodes.sort_unstable();
             nodes.dedup();
         }
@@ -253,11 +253,11 @@ impl Raft {
 
     /// Transfers leadership if this leader is no longer a voter, or steps down if there is no successor.
     fn hand_over_if_removed(&mut self, now: Time, output: &mut Output) {
-        let stays = self.config.has_bug(Bug::RemovedLeaderStays);
-        if stays || self.configuration().is_voter(self.config.node) {
+        let has_bug = self.config.has_bug(Bug::RemovedLeaderStays);
+        if has_bug || self.configuration().is_voter(self.config.node) {
             return;
         }
-        // A transfer in progress suffices if its target is still a voter.
+        // Start no new leadership transfer if one is in progress and its target is still a voter.
         if self.transfer_target().is_some_and(|to| self.configuration().is_incoming(to)) {
             return;
         }

@@ -136,18 +136,21 @@ mod tests {
         assert_eq!(voter.check(), Ok(()));
         let lists = (&voter.voters, &voter.learners, &voter.voters_next);
         assert_eq!(lists, (&node_ids(&[1, 3]), &node_ids(&[2, 4]), &node_ids(&[1, 2, 3])));
-        let again = voter.with_replacement(NodeId(2), Incarnation(8));
-        assert_eq!(again, Configuration { incarnations: again.incarnations.clone(), ..voter });
-        assert_eq!(again.incarnation_of(NodeId(2)), Some(Incarnation(8)));
+        let replaced_twice = voter.with_replacement(NodeId(2), Incarnation(8));
+        assert_eq!(
+            replaced_twice,
+            Configuration { incarnations: replaced_twice.incarnations.clone(), ..voter }
+        );
+        assert_eq!(replaced_twice.incarnation_of(NodeId(2)), Some(Incarnation(8)));
         let learner = current.with_replacement(NodeId(4), Incarnation(9));
         assert_eq!((&learner.voters, learner.is_staged()), (&current.voters, false));
     }
 
     #[test]
     fn replacement_preserves_a_staged_change() {
-        let lists = |waits: &[u64], learners: &[u64]| {
+        let lists = |next_voters: &[u64], learners: &[u64]| {
             let (voters, learners) = (node_ids(&[1, 2, 3]), node_ids(learners));
-            let voters_next = node_ids(waits);
+            let voters_next = node_ids(next_voters);
             let staged = Configuration { voters, learners, voters_next, ..Default::default() };
             assert_eq!(staged.check(), Ok(()));
             let replaced = staged.with_replacement(NodeId(2), Incarnation(7));
@@ -179,8 +182,9 @@ mod tests {
 
     #[test]
     fn the_only_voter_cannot_be_replaced() {
-        let alone = Configuration::new([NodeId(1)]).with_replacement(NodeId(1), Incarnation(7));
-        assert_eq!(alone.check(), Err(ConfigurationError::NoVoters));
+        let sole_voter =
+            Configuration::new([NodeId(1)]).with_replacement(NodeId(1), Incarnation(7));
+        assert_eq!(sole_voter.check(), Err(ConfigurationError::NoVoters));
     }
 
     #[test]

@@ -65,30 +65,30 @@ impl Raft {
     /// Reports the index that the host's state machine has reached, if that can lag behind the applied index, as
     /// when it merges several logs or waits for the leader's state. `None` means that it never lags.
     pub fn note_state(&mut self, now: Time, index: Option<Index>, output: &mut Output) {
-        let was_ready = self.state_reached_config();
+        let was_ready = self.has_applied_config();
         self.state_machine_index = index;
-        if was_ready || !self.state_reached_config() {
+        if was_ready || !self.has_applied_config() {
             return;
         }
         if self.role() == RoleKind::Leader {
             self.promote_if_caught_up(now, output);
         } else {
-            self.report_state_ready(output);
+            self.report_config_applied(output);
         }
     }
 
     /// Whether the host's state machine has reached the current configuration's entry; true if the host reports no
     /// progress.
-    pub(crate) fn state_reached_config(&self) -> bool {
+    pub(crate) fn has_applied_config(&self) -> bool {
         self.state_machine_index.is_none_or(|index| index >= self.configuration_index())
     }
 
     /// Reports to the leader that the state machine has reached the configuration, if a membership change waits for
     /// that. The report can be lost, so every heartbeat repeats it.
-    pub(crate) fn report_state_ready(&self, output: &mut Output) {
+    pub(crate) fn report_config_applied(&self, output: &mut Output) {
         let is_awaited = self.state_machine_index.is_some() && self.configuration().is_staged();
-        if let Some(leader) = self.leader().filter(|_| is_awaited && self.state_reached_config()) {
-            self.acknowledge(leader, self.log.commit_index(), output);
+        if let Some(leader) = self.leader().filter(|_| is_awaited && self.has_applied_config()) {
+            self.send_append_ack(leader, self.log.commit_index(), output);
         }
     }
 
@@ -119,16 +119,18 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         let (last_index, lag_max) = (self.log.last_index(), self.config.promotion_lag_max);
         let named_at = self.configuration_index();
-        let follows = |node| {
-            let closely = |peer: &Progress| {
-                peer.is_nearly_caught_up(last_index, lag_max) && peer.state_ready_index >= named_at
+        let is_ready = |node| {
+            let is_caught_up = |peer: &Progress| {
+                peer.is_nearly_caught_up(last_index, lag_max)
+                    && peer.config_applied_index >= named_at
             };
-            let answers = leader.peer(node).is_some_and(closely) && !self.liveness.is_down(node);
-            if node == self.config.node { self.state_reached_config() } else { answers }
+            let peer_ready =
+                leader.peer(node).is_some_and(is_caught_up) && !self.liveness.is_down(node);
+            if node == self.config.node { self.has_applied_config() } else { peer_ready }
         };
-        let decide = quorum::reached(&Configuration::new(nodes.iter().copied()), follows);
+        let decide = quorum::quorum_value(&Configuration::new(nodes.iter().copied()), is_ready);
         let new = nodes.iter().filter(|&&node| !self.configuration().is_incoming(node));
-        decide == Some(true) && new.into_iter().all(|&node| follows(node))
+        decide == Some(true) && new.into_iter().all(|&node| is_ready(node))
     }
 }
 
@@ -147,8 +149,8 @@ impl Configuration {
     /// Returns this configuration with its pending promotion (`voters_next`) cancelled. New nodes stay learners.
     #[must_use]
     pub fn without_staging(&self) -> Self {
-        let stays = |node: &&NodeId| !self.is_incoming(**node);
-        let learners = self.learners.iter().filter(stays).copied().collect();
+        let is_kept = |node: &&NodeId| !self.is_incoming(**node);
+        let learners = self.learners.iter().filter(is_kept).copied().collect();
         let voters = self.voters.clone();
         Self { voters, learners, ..Self::default() }.with_incarnations_of(self)
     }
@@ -156,8 +158,8 @@ impl Configuration {
     /// Returns the target configuration, in which `voters_next` have become the voters.
     fn after_promotion(&self) -> Self {
         let voters = self.voters_next.clone();
-        let stays = |node: &&NodeId| voters.binary_search(node).is_err();
-        let learners = self.learners.iter().filter(stays).copied().collect();
+        let is_kept = |node: &&NodeId| voters.binary_search(node).is_err();
+        let learners = self.learners.iter().filter(is_kept).copied().collect();
         Self { voters, learners, ..Self::default() }.with_incarnations_of(self)
     }
 }

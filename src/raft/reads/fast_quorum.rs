@@ -21,10 +21,10 @@ use crate::state::{Raft, ReadTargets, Role, quorum};
 use crate::types::Output;
 
 impl Raft {
-    /// Makes this replica, as leader, confirm reads with only the quorum that last responded fastest. The other followers
-    /// are asked once a read has waited for `patience`. By default, and with leases, all followers are asked.
+    /// Makes this replica, as leader, confirm reads with only the quorum that last responded fastest. The other
+    /// followers are asked once a read has waited for `timeout`. By default, and with leases, all followers are asked.
     ///
-    /// A failed follower then delays reads once, by `patience` plus the lateness of the tick at [`Raft::deadline`].
+    /// A failed follower then delays reads once, by `timeout` plus the lateness of the tick at [`Raft::deadline`].
     /// Followers need not have this setting.
     pub fn ask_quorum_first(&mut self, patience: Micros) {
         self.fast_quorum_timeout = Some(patience);
@@ -35,7 +35,7 @@ impl Raft {
     pub fn reads_late_at(&self) -> Option<Time> {
         let Role::Leader(leader) = &self.role else { return None };
         let ReadTargets::Fastest { first_round, .. } = leader.read_targets else { return None };
-        Some(leader.reads.waiting_since(first_round)? + self.fast_quorum_timeout?)
+        Some(leader.reads.oldest_start_from(first_round)? + self.fast_quorum_timeout?)
     }
 
     /// Makes the next read round go to all followers, if the choice of the fastest has expired or is no longer a quorum.
@@ -47,24 +47,26 @@ impl Raft {
             node == self.config.node
                 || nodes.contains(&node) && is_certain() && !self.liveness.is_down(node)
         };
-        if now >= *expires_at || quorum::reached(self.membership.current(), counts) != Some(true) {
+        if now >= *expires_at
+            || quorum::quorum_value(self.membership.current(), counts) != Some(true)
+        {
             leader.read_targets = ReadTargets::All { first_round: leader.reads.latest_round() + 1 };
         }
     }
 
-    /// Selects the voters that confirmed `round` for the next read rounds, if `round` went to all followers.
+    /// Restricts later read heartbeats to the voters that acknowledged `round`, if that round went to all followers.
     pub(crate) fn choose_read_targets(&mut self, round: u64, begun_at: Time) {
         // With leases all voters are asked: rounds are rare, and any voter that passes the drift check can back a lease.
-        let chooses = self.fast_quorum_timeout.is_some() && self.config.lease.is_none();
+        let is_enabled = self.fast_quorum_timeout.is_some() && self.config.lease.is_none();
         let Role::Leader(leader) = &mut self.role else { return };
         let ReadTargets::All { first_round } = leader.read_targets else { return };
-        if !chooses || round < first_round {
+        if !is_enabled || round < first_round {
             return;
         }
         let members = self.membership.current();
-        let answered = leader.peers.iter().filter(|peer| peer.round_acknowledged >= round);
+        let acked = leader.peers.iter().filter(|peer| peer.acked_read_round >= round);
         leader.read_targets = ReadTargets::Fastest {
-            nodes: answered.map(|peer| peer.node).filter(|&node| members.is_voter(node)).collect(),
+            nodes: acked.map(|peer| peer.node).filter(|&node| members.is_voter(node)).collect(),
             first_round: leader.reads.latest_round() + 1,
             expires_at: begun_at + self.config.heartbeat_interval,
         };
@@ -72,14 +74,14 @@ impl Raft {
 
     /// Sends the latest read round to the remaining followers, if the fastest quorum has not responded in time.
     pub(crate) fn widen_late_read_round(&mut self, now: Time, output: &mut Output) {
-        if self.reads_late_at().is_none_or(|late_at| now < late_at) {
+        if self.reads_late_at().is_none_or(|deadline| now < deadline) {
             return;
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let round = leader.reads.latest_round();
-        let asked =
+        let old_targets =
             std::mem::replace(&mut leader.read_targets, ReadTargets::All { first_round: round });
-        for peer in leader.peers.iter_mut().filter(|peer| !asked.includes(peer.node)) {
+        for peer in leader.peers.iter_mut().filter(|peer| !old_targets.includes(peer.node)) {
             sender.send_heartbeat(peer, now, round, output);
         }
     }

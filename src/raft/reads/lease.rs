@@ -40,9 +40,9 @@ impl Raft {
     /// Whether this replica is a leader with a valid lease, and so can serve reads without contacting a quorum.
     pub fn holds_lease(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let holds = now < leader.lease.expires_at && self.has_committed_in_term();
+        let is_valid = now < leader.lease.expires_at && self.has_committed_in_term();
         let transferred = leader.lease.revoked || leader.transfer.is_some();
-        holds && (!transferred || self.config.has_bug(Bug::LeaseKeptOnTransfer))
+        is_valid && (!transferred || self.config.has_bug(Bug::LeaseKeptOnTransfer))
     }
 
     /// Extends the lease, after a quorum has promised to withhold its votes in a round that began at `begun_at`.
@@ -60,7 +60,7 @@ impl Raft {
     }
 
     /// Returns how long after a leader's message this replica denies its vote to other nodes; 0 without leases.
-    pub(crate) fn promise_duration(&self) -> Micros {
+    pub(crate) fn vote_promise_duration(&self) -> Micros {
         self.config.lease.map_or(Micros(0), |_| self.config.election_timeout)
     }
 

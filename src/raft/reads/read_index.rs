@@ -29,7 +29,7 @@ impl Raft {
     /// started then.
     pub fn read(&mut self, now: Time, context: u64, output: &mut Output) -> Result<(), ReadError> {
         match &self.role {
-            Role::Leader(_) if self.holds_lease(now) && self.knows_all_commits() => {
+            Role::Leader(_) if self.holds_lease(now) && self.has_highest_commit() => {
                 let index = self.log.commit_index();
                 output.reads.push(ReadState { context, index });
                 Ok(())
@@ -55,7 +55,7 @@ impl Raft {
     }
 
     /// Whether no other member can have a higher commit index than this leader.
-    fn knows_all_commits(&self) -> bool {
+    fn has_highest_commit(&self) -> bool {
         self.commit_upper_bound() <= self.log.commit_index()
     }
 
@@ -75,9 +75,9 @@ impl Raft {
     /// Resends the latest round's heartbeats if reads are pending, because a new configuration may need other voters.
     pub(crate) fn resend_read_round(&mut self, now: Time, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
-        if let Some(awaited) = leader.reads.awaited_round() {
+        if let Some(awaited_round) = leader.reads.awaited_round() {
             let round = leader.reads.latest_round();
-            for peer in leader.peers.iter_mut().filter(|p| p.round_acknowledged < awaited) {
+            for peer in leader.peers.iter_mut().filter(|p| p.acked_read_round < awaited_round) {
                 sender.send_heartbeat(peer, now, round, output);
             }
         }
@@ -89,22 +89,22 @@ impl Raft {
     /// Otherwise a delayed response could let a deposed leader serve a stale read (etcd#20418).
     pub(crate) fn confirm_reads(&mut self, output: &mut Output) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let (own, current) = (self.config.node, leader.reads.latest_round());
+        let (own_id, current) = (self.config.node, leader.reads.latest_round());
         let reached = |round: fn(&Progress) -> u64| {
-            let of = |node| match leader.peer(node) {
+            let round_of = |node| match leader.peer(node) {
                 Some(peer) => round(peer),
-                None if node == own => current,
+                None if node == own_id => current,
                 None => 0,
             };
-            quorum::reached(&self.config.read_voters(self.membership.current()), of)
+            quorum::quorum_value(&self.config.read_voters(self.membership.current()), round_of)
         };
-        let Some(confirmed) = reached(|peer| peer.round_acknowledged) else { return };
+        let Some(confirmed) = reached(|peer| peer.acked_read_round) else { return };
         assert!(confirmed <= current, "round {confirmed} confirmed, {current} begun");
-        let promised = reached(|peer| peer.lease_round);
+        let lease_round = reached(|peer| peer.lease_round);
         let committed = self.log.commit_index();
         let is_known = |read: &PendingRead| read.round <= confirmed && read.index <= committed;
         while let Some(read) = self.pop_read_if(is_known) {
-            if promised.is_some_and(|promised| read.round <= promised) {
+            if lease_round.is_some_and(|lease_round| read.round <= lease_round) {
                 self.renew_lease(read.begun_at);
             }
             self.choose_read_targets(read.round, read.begun_at);
@@ -119,9 +119,9 @@ impl Raft {
         }
     }
 
-    fn pop_read_if(&mut self, wanted: impl Fn(&PendingRead) -> bool) -> Option<PendingRead> {
+    fn pop_read_if(&mut self, predicate: impl Fn(&PendingRead) -> bool) -> Option<PendingRead> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        leader.reads.pending.pop_front_if(|read| wanted(read))
+        leader.reads.pending.pop_front_if(|read| predicate(read))
     }
 
     fn finish_read(&self, read: &PendingRead, confirmed: bool, output: &mut Output) {
@@ -149,17 +149,17 @@ impl Raft {
         output: &mut Output,
     ) -> Result<(), ReadError> {
         let Some(leader) = self.leader().filter(|&leader| self.may_send_to(now, leader)) else {
-            self.look_for_leader(now, output);
+            self.discover_leader(now, output);
             return Err(ReadError::NoLeader);
         };
         self.init_request_ids(now);
         let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
         self.last_read_id += 1;
         let request = self.last_read_id;
-        let hangs = self.config.has_bug(Bug::LostForwardedReadHangs);
-        let deadline = if hangs { NEVER } else { now + self.config.election_timeout };
+        let no_timeout = self.config.has_bug(Bug::LostForwardedReadHangs);
+        let deadline = if no_timeout { NEVER } else { now + self.config.election_timeout };
         follower.forwarded_reads.push(request, context, deadline);
-        self.send_leader_request(leader, MessageBody::ReadIndex { request }, output);
+        self.send_to_leader(leader, MessageBody::ReadIndex { request }, output);
         Ok(())
     }
 
@@ -170,7 +170,7 @@ impl Raft {
         request: u64,
         output: &mut Output,
     ) {
-        if self.holds_lease(now) && self.knows_all_commits() {
+        if self.holds_lease(now) && self.has_highest_commit() {
             let index = Some(self.log.commit_index());
             self.send(from, MessageBody::ReadIndexResponse { request, index }, output);
         } else if matches!(self.role, Role::Leader(_)) && self.may_serve_reads() {

@@ -17,7 +17,7 @@ use sunstar_base::{Bytes, NodeId, Term, WallTime};
 use crate::state::{Raft, persist_entry};
 use crate::types::{Configuration, ConfigurationError, Entry, EntryKind, HardState, Output};
 
-/// Why a configuration cannot be forced on a survivor.
+/// Why `Raft::force_configuration` rejected a configuration for a replica whose group has lost its quorum.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForceError {
     /// The voters do not form a valid configuration.
@@ -60,10 +60,10 @@ impl Raft {
             return Err(ForceError::NotAVoter(node));
         }
         let is_outsider = |voter: &&NodeId| !self.configuration().is_member(**voter);
-        if let Some(outsider) = configuration.voters.iter().find(is_outsider) {
-            return Err(ForceError::NotAMember(*outsider));
+        if let Some(non_member) = configuration.voters.iter().find(is_outsider) {
+            return Err(ForceError::NotAMember(*non_member));
         }
-        // Two terms are needed: one for this entry, and one for the election that follows.
+        // Two more terms must fit: one for the forced configuration entry, and one for the election that follows.
         let next = self.hard_state.term.0.checked_add(2).ok_or(ForceError::NoTerm)?;
         let term = Term(next - 1);
         let entry = Entry {

@@ -1,9 +1,9 @@
 //! Restarting a replica, and recovering from a lost disk or a lost majority.
 
-mod doubt;
+mod data_loss;
+mod lazy_payloads;
 mod lost_quorum;
 mod request_ids;
 mod start;
-mod unloaded;
 
 pub use lost_quorum::ForceError;

@@ -35,63 +35,61 @@ use crate::types::{Bug, MessageBody, Output};
 impl Raft {
     /// Chooses the first ID of forwarded proposals and reads, unless it is already chosen.
     pub(crate) fn init_request_ids(&mut self, now: Time) {
-        let Some(identity) = self.id_source.as_mut().filter(|identity| !identity.ids_chosen) else {
+        let Some(source) = self.id_source.as_mut().filter(|source| !source.is_initialized) else {
             return;
         };
-        identity.ids_chosen = true;
-        self.last_read_id = hash_words([identity.state_hash, now.0]) >> u32::BITS << RUN_ID_SHIFT;
+        source.is_initialized = true;
+        self.last_read_id = hash_words([source.state_hash, now.0]) >> u32::BITS << RUN_ID_SHIFT;
         self.forwarding.set_first_id(self.last_read_id);
     }
 
     /// Sends a request to the leader. Rule: the request waits until no restart can reuse its ID. Otherwise a late
     /// response could match a different request, and confirm a stale read.
-    pub(crate) fn send_leader_request(
+    pub(crate) fn send_to_leader(
         &mut self,
         leader: NodeId,
         body: MessageBody,
         output: &mut Output,
     ) {
         assert_eq!(self.leader(), Some(leader), "{body:?} is not for the leader");
-        let Some(mut unrecorded) =
-            self.id_source.as_mut().and_then(|identity| identity.request_gate.take())
+        let Some(mut gate) = self.id_source.as_mut().and_then(|source| source.request_gate.take())
         else {
             return self.send(leader, body, output);
         };
-        if self.hard_state == unrecorded.initial_hard_state
-            && !self.config.has_bug(Bug::LifeNotRecorded)
+        if self.hard_state == gate.initial_hard_state && !self.config.has_bug(Bug::LifeNotRecorded)
         {
             self.hard_state.vote = Some(next_restart_marker(self.hard_state.vote));
             output.hard_state = Some(self.hard_state);
         }
-        let request = self.message(leader, body);
+        let request = self.build_message(leader, body);
         if self.config.has_bug(Bug::RequestBeforeLifeIsRecorded) {
             return output.messages.push(request);
         }
-        unrecorded.held_requests.push(request);
+        gate.held_requests.push(request);
         // A self-addressed message signals that the hard state is durable. Send one per request, as some may be lost.
-        let token = MessageBody::Survey { request: unrecorded.sync_id };
-        output.messages_after_durable.push(self.message(self.config.node, token));
-        self.id_source.as_mut().expect("it was unrecorded").request_gate = Some(unrecorded);
+        let sync_message = MessageBody::Survey { request: gate.sync_id };
+        output.messages_after_durable.push(self.build_message(self.config.node, sync_message));
+        self.id_source.as_mut().expect("it was unrecorded").request_gate = Some(gate);
     }
 
     /// Sends the delayed requests once this replica's message to itself shows that the new hard state is durable.
-    pub(crate) fn handle_hard_state_synced(&mut self, token: u64, output: &mut Output) {
-        self.release_requests_if(|unrecorded| unrecorded.sync_id == token, output);
+    pub(crate) fn handle_hard_state_synced(&mut self, sync_id: u64, output: &mut Output) {
+        self.release_requests_if(|gate| gate.sync_id == sync_id, output);
     }
 
-    /// Sends the delayed requests if an entry of a new `term` is durable: a restart can then not reuse their IDs.
+    /// Releases delayed requests once an entry of a new `term` is durable, as a restart can no longer reuse their IDs.
     pub(crate) fn handle_durable_term(&mut self, term: Term, output: &mut Output) {
-        self.release_requests_if(|unrecorded| term > unrecorded.initial_hard_state.term, output);
+        self.release_requests_if(|gate| term > gate.initial_hard_state.term, output);
     }
 
     fn release_requests_if(
         &mut self,
-        recorded: impl Fn(&RequestGate) -> bool,
+        is_durable: impl Fn(&RequestGate) -> bool,
         output: &mut Output,
     ) {
-        let Some(identity) = &mut self.id_source else { return };
-        if let Some(unrecorded) = identity.request_gate.take_if(|unrecorded| recorded(unrecorded)) {
-            output.messages.extend(unrecorded.held_requests);
+        let Some(id_source) = &mut self.id_source else { return };
+        if let Some(gate) = id_source.request_gate.take_if(|gate| is_durable(gate)) {
+            output.messages.extend(gate.held_requests);
         }
     }
 }

@@ -28,7 +28,7 @@ impl Raft {
 
     /// Starts a replica as [`Raft::new`] does, for a host that has a source of randomness.
     ///
-    /// `life` must be drawn at random for each start of each replica. It replaces `config.seed`, and keeps request
+    /// `run_seed` must be drawn at random for each start of each replica. It replaces `config.seed`, and keeps request
     /// IDs distinct across restarts without a write, even after a lost disk.
     ///
     /// # Panics
@@ -52,7 +52,7 @@ impl Raft {
         let log = Log::new(stored.snapshot, stored.entries);
         let mut hard_state = stored.hard_state;
         if hard_state.term < log.last_term() {
-            // The entries reached the disk before their term did, so no vote in that term was ever sent.
+            // The entries were persisted but their term's hard state was not, so no vote was sent in that term.
             hard_state = HardState { term: log.last_term(), vote: None };
         }
         let vote_promise = VotePromise::at_start(now, config.lease, config.election_timeout);
@@ -76,7 +76,7 @@ impl Raft {
             state_machine_index: None,
         };
         raft.start_election_timer(now);
-        // The top bit stays clear, so that the counter never overflows.
+        // The first request ID has its top bit clear, so that incrementing it never overflows.
         raft.last_read_id = u64::from(raft.random.u32(..)) << RUN_ID_SHIFT;
         raft.forwarding.set_first_id(raft.last_read_id);
         raft
@@ -93,8 +93,8 @@ impl Raft {
     /// Starts the first election timer. The preferred leader waits for only one heartbeat interval.
     fn start_election_timer(&mut self, now: Time) {
         let preferred = self.config.preferred_leader == Some(self.config.node);
-        let soon = preferred.then_some(self.config.heartbeat_interval);
-        let election_at = now + soon.unwrap_or_else(|| self.random_election_timeout());
+        let short_delay = preferred.then_some(self.config.heartbeat_interval);
+        let election_at = now + short_delay.unwrap_or_else(|| self.random_election_timeout());
         self.role = Role::Follower(Follower { election_at, ..Follower::new(now) });
     }
 }

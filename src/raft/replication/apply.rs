@@ -16,7 +16,7 @@ use crate::state::Raft;
 use crate::types::Output;
 
 impl Raft {
-    /// The last entry that the host reported applied.
+    /// Returns the highest index that the host has reported as applied.
     pub fn applied_index(&self) -> Index {
         self.log.applied_index()
     }

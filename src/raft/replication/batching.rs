@@ -29,7 +29,7 @@ impl LeaderSender<'_> {
         };
         let count = entries.len();
         let entries_max = self.config.message_entries_max;
-        let bytes = self.log.read(peer.next_index, capacity, entries_max, entries);
+        let bytes = self.log.read_entries(peer.next_index, capacity, entries_max, entries);
         let added = entries.len() - count;
         if added > 0 {
             assert_eq!(entries[count].index, peer.next_index, "a gap in a joined append");
@@ -47,8 +47,8 @@ fn last_message_to(node: NodeId, output: &mut Output) -> Option<&mut Message> {
 fn entries_up_to(message: &mut Message, term: Term, index: Index) -> Option<&mut Vec<Entry>> {
     match &mut message.body {
         MessageBody::Append { previous_index, entries, .. } => {
-            let ends_there = previous_index.plus(entries.len() as u64) == index;
-            (message.term == term && !entries.is_empty() && ends_there).then_some(entries)
+            let ends_at_index = previous_index.plus(entries.len() as u64) == index;
+            (message.term == term && !entries.is_empty() && ends_at_index).then_some(entries)
         }
         _ => None,
     }

@@ -31,7 +31,7 @@ impl Raft {
             }
             // Committed entries always match the leader's. Their terms may be compacted here, and a rejection would
             // make the leader retry for ever (scylla#9552).
-            return self.acknowledge(from, committed, output);
+            return self.send_append_ack(from, committed, output);
         }
         // Rule: the entry before the new ones must match. Otherwise two logs could share an entry but differ before it,
         // which violates Log Matching.
@@ -53,13 +53,13 @@ impl Raft {
         assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
         // Rule: a follower commits and acknowledges only the prefix that this append proves to match. Later entries
         // may be a deposed leader's, and applying them would make replicas diverge (scylla#9965).
-        let tail = self.config.has_bug(Bug::FollowerCommitsItsTail);
-        let provable = if tail { self.log.last_index() } else { proven_index };
-        self.commit_to(commit_index.min(provable), output);
+        let commits_tail = self.config.has_bug(Bug::FollowerCommitsItsTail);
+        let commit_limit = if commits_tail { self.log.last_index() } else { proven_index };
+        self.commit_to(commit_index.min(commit_limit), output);
         self.commit_from_peer_acks(output);
         let whole = self.config.has_bug(Bug::AckOfWholeLog);
         let matching = if whole { self.log.last_index() } else { proven_index };
-        self.acknowledge(from, matching, output);
+        self.send_append_ack(from, matching, output);
     }
 
     pub(crate) fn handle_heartbeat(
@@ -87,25 +87,25 @@ impl Raft {
             self.commit_to(commit_index, output);
         }
         let commit_index = self.log.commit_index();
-        let promised = self.promise_duration();
+        let promised = self.vote_promise_duration();
         let provisional = self.is_excluded_from_quorums();
         let clock = now;
         let body =
             MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional };
         self.send(from, body, output);
-        self.report_state_ready(output);
+        self.report_config_applied(output);
     }
 
     /// Accepts `from` as this term's leader and resets the election timer. Returns false if the term has another leader.
     fn accept_leader(&mut self, now: Time, from: NodeId, output: &mut Output) -> bool {
         let election_at = now + self.election_timeout_after(Some(from));
-        let run = self.liveness.run_id(from);
+        let run_id = self.liveness.run_id(from);
         self.waiters.extend_deadline(now + self.proposal_timeout());
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(from) => {
                 follower.last_contact = now;
                 follower.election_at = election_at;
-                follower.leader_run_id = follower.leader_run_id.or(run);
+                follower.leader_run_id = follower.leader_run_id.or(run_id);
                 follower.suspects_leader = false;
             }
             Role::Follower(follower) if follower.leader.is_some() => return false,
@@ -128,9 +128,10 @@ impl Raft {
     ///
     /// Rule: the log is truncated only at a conflicting term. Otherwise a delayed append could delete acknowledged entries.
     fn append_new_entries(&mut self, entries: Vec<Entry>, output: &mut Output) -> bool {
-        let always = self.config.has_bug(Bug::TruncatesWithoutConflict);
-        let known = |entry: &Entry| !always && self.log.matches(entry.index, entry.term);
-        let new_from = entries.iter().position(|entry| !known(entry));
+        let always_truncate = self.config.has_bug(Bug::TruncatesWithoutConflict);
+        let is_in_log =
+            |entry: &Entry| !always_truncate && self.log.matches(entry.index, entry.term);
+        let new_from = entries.iter().position(|entry| !is_in_log(entry));
         let Some(new_from) = new_from else { return true };
         let stamp_before = self.log.timestamp_at(entries[new_from].index.previous());
         if stamp_before.is_some_and(|before| entries[new_from].timestamp < before) {
@@ -153,10 +154,10 @@ impl Raft {
         true
     }
 
-    pub(crate) fn acknowledge(&self, to: NodeId, match_index: Index, output: &mut Output) {
+    pub(crate) fn send_append_ack(&self, to: NodeId, match_index: Index, output: &mut Output) {
         let last = self.log.last_index();
         assert!(match_index <= last, "acknowledges {match_index}, but the log ends at {last}");
-        let response = self.message(to, self.append_response(match_index));
+        let response = self.build_message(to, self.append_response(match_index));
         if self.config.has_bug(Bug::AckBeforeDurable) {
             return output.messages.push(response);
         }
@@ -166,8 +167,7 @@ impl Raft {
     }
 
     pub(crate) fn append_response(&self, match_index: Index) -> MessageBody {
-        let (provisional, partial) =
-            (self.is_excluded_from_quorums(), !self.state_reached_config());
+        let (provisional, partial) = (self.is_excluded_from_quorums(), !self.has_applied_config());
         MessageBody::AppendResponse { match_index, provisional, partial }
     }
 
@@ -176,15 +176,15 @@ impl Raft {
         let hint_index = rejected_index.min(self.log.last_index());
         let hint_index = self.log.last_possible_match(hint_index, term);
         let hint_term = self.log.term_at(hint_index).expect("at the base or after it");
-        // If the hint had a later term than requested, the leader's probes would be rejected for ever.
+        // The hint's term must not exceed `term`. Otherwise the leader's probes would be rejected for ever.
         let at_base = hint_index == self.log.base_index();
         assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
         let provisional = self.may_have_lost_data();
         let body = MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional };
         if self.config.has_bug(Bug::RejectBeforeDurable) {
-            return output.messages.push(self.message(to, body));
+            return output.messages.push(self.build_message(to, body));
         }
-        output.messages_after_durable.push(self.message(to, body));
+        output.messages_after_durable.push(self.build_message(to, body));
     }
 
     /// Whether a correct leader of this term could have sent `entries`. Malformed input must not reach the log's
@@ -193,12 +193,12 @@ impl Raft {
         let EntryId { mut index, mut term } = previous;
         let mut timestamp = None;
         for entry in entries {
-            let follows = index.0.checked_add(1) == Some(entry.index.0)
+            let is_next = index.0.checked_add(1) == Some(entry.index.0)
                 && entry.term >= term
                 && timestamp.is_none_or(|earlier| entry.timestamp >= earlier)
                 && (entry.kind != EntryKind::Configuration
                     || Configuration::decode(&entry.payload).is_ok());
-            if !follows {
+            if !is_next {
                 return false;
             }
             (index, term, timestamp) = (entry.index, entry.term, Some(entry.timestamp));

@@ -103,11 +103,11 @@ impl Raft {
             let request =
                 self.forwarding.add_pending(leader, Waiter { checksum, ..waiter }, deadline);
             let body = MessageBody::Propose { request, kind, payload };
-            return self.send_leader_request(leader, body, output);
+            return self.send_to_leader(leader, body, output);
         }
-        self.look_for_leader(now, output);
+        self.discover_leader(now, output);
         match self.propose_entry(now, wall, entry, output) {
-            Ok(place) => self.await_entry(now, place, waiter, output),
+            Ok(position) => self.add_waiter(now, position, waiter, output),
             Err(refusal) => waiter.report(Outcome::Rejected(refusal), output),
         }
     }
@@ -134,10 +134,10 @@ impl Raft {
         let Forwarded { from, request, .. } = forwarded;
         // Rule: a possible duplicate gets no response. Accepting it could apply a command twice, and rejecting it could
         // report a committed command as failed.
-        let again = self.config.has_bug(Bug::CopiesAreProposedAgain);
-        let known =
+        let skips_dedup = self.config.has_bug(Bug::CopiesAreProposedAgain);
+        let maybe_duplicate =
             term <= self.forwarding.startup_term || !self.forwarding.record_if_new(from, request);
-        if known && !again {
+        if maybe_duplicate && !skips_dedup {
             return;
         }
         let member = match &self.role {
@@ -162,9 +162,9 @@ impl Raft {
         result: Result<(Term, Index), Refusal>,
         output: &mut Output,
     ) {
-        let Some(waiter) = self.forwarding.take(from, request) else { return };
+        let Some(waiter) = self.forwarding.take_waiter(from, request) else { return };
         match result {
-            Ok(place) => self.await_entry(now, place, waiter, output),
+            Ok(position) => self.add_waiter(now, position, waiter, output),
             Err(refusal) => waiter.report(Outcome::Rejected(refusal), output),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! The leader sends an entry while its own disk is still writing it (thesis, section 10.2.1). The next append or
 //! heartbeat carries the new commit index. Only a follower that forwarded a proposal or read gets an extra message
-//! with the commit index, unless followers compute it themselves (`counting`).
+//! with the commit index, unless followers compute it themselves (`follower_commit`).
 //!
 //! Source: Raft, sections 5.3 and 5.4.2.
 
@@ -15,7 +15,7 @@ pub(crate) struct HeartbeatAck {
     pub(crate) round: u64,
     pub(crate) commit_index: Index,
     pub(crate) lease_duration: Micros,
-    pub(crate) time: Time,
+    pub(crate) follower_time: Time,
     pub(crate) quorum_excluded: bool,
 }
 
@@ -95,9 +95,9 @@ impl Raft {
         if term != self.hard_state.term && !self.config.has_bug(Bug::CompletionOfAnyTerm) {
             return;
         }
-        let own = self.config.node;
+        let own_id = self.config.node;
         if !self.may_have_lost_data() {
-            self.record_peer_ack(own, index, output);
+            self.record_peer_ack(own_id, index, output);
         }
         let Role::Leader(leader) = &mut self.role else { return };
         assert!(index <= last, "durable up to {index}, but the log ends at {last}");
@@ -105,22 +105,22 @@ impl Raft {
         if self.config.has_bug(Bug::LateCompletionTakesBack) {
             leader.durable_index = index;
         }
-        self.broadcast_ack(own, index, output);
+        self.broadcast_ack(own_id, index, output);
         self.maybe_commit(now, output);
     }
 
     /// Advances the commit index to the highest entry of the current term that is durable on a quorum.
     pub(crate) fn maybe_commit(&mut self, now: Time, output: &mut Output) {
         let Role::Leader(leader) = &self.role else { return };
-        let own = self.config.node;
+        let own_id = self.config.node;
         let matched = |node| {
-            if node == own {
+            if node == own_id {
                 return leader.durable_index;
             }
             leader.peer(node).map_or(Index::ZERO, |peer| peer.quorum_match_index)
         };
         let members = self.config.commit_voters(self.membership.current());
-        let Some(index) = quorum::reached(&members, matched) else { return };
+        let Some(index) = quorum::quorum_value(&members, matched) else { return };
         let before = self.log.commit_index();
         // Rule: entries of earlier terms never commit by counting replicas. A later leader could still overwrite them,
         // even on a majority (Raft, section 5.4.2, figure 8).
@@ -168,7 +168,7 @@ impl Raft {
         peer.record_response(now, !counts);
         let advanced = counts && peer.count_ack(match_index);
         if counts && !apply_lags {
-            peer.state_ready_index = peer.state_ready_index.max(match_index);
+            peer.config_applied_index = peer.config_applied_index.max(match_index);
         }
         peer.acknowledge(now, match_index, sender.log.min_previous_index());
         sender.send_appends(peer, now, output);
@@ -205,7 +205,7 @@ impl Raft {
         if peer.awaits_snapshot() && !sender.config.has_bug(Bug::LostSnapshotStaysLost) {
             // The follower is reachable but still needs a snapshot, so an earlier one may have been lost.
             output.snapshots.push(SnapshotRequest { to: from });
-        } else if peer.reject(rejected_index, resume_after) {
+        } else if peer.handle_rejection(rejected_index, resume_after) {
             sender.send_appends(peer, now, output);
         } else if sender.config.has_bug(Bug::RefusedProbeIsRepeated) && peer.is_probing() {
             sender.announce_commit(peer, output);
@@ -216,7 +216,7 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        HeartbeatAck { round, commit_index, lease_duration, time: clock, quorum_excluded }: HeartbeatAck,
+        HeartbeatAck { round, commit_index, lease_duration, follower_time: clock, quorum_excluded }: HeartbeatAck,
         output: &mut Output,
     ) {
         let Some((leader, sender)) = self.as_leader() else { return };
@@ -229,7 +229,7 @@ impl Raft {
         peer.reported_commit = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
             let sample = ClockSample { received_at: now, voter_time: clock };
-            peer.clock_drift.compare(sample, begun_at, lease, sender.config.election_timeout)
+            peer.clock_drift.check_sample(sample, begun_at, lease, sender.config.election_timeout)
                 || sender.config.has_bug(Bug::ClocksNotCompared)
         });
         let interval = sender.config.heartbeat_interval;
@@ -238,8 +238,8 @@ impl Raft {
             sender.send_probe(peer, now, output);
         }
         sender.send_appends(peer, now, output);
-        if !quorum_excluded && round <= current_round && round > peer.round_acknowledged {
-            peer.round_acknowledged = round;
+        if !quorum_excluded && round <= current_round && round > peer.acked_read_round {
+            peer.acked_read_round = round;
             if within_drift && lease_duration >= sender.config.election_timeout {
                 peer.lease_round = round;
             }
@@ -261,16 +261,16 @@ impl Raft {
     pub(crate) fn send_due_heartbeats(&mut self, now: Time, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
         let (round, awaited) = (leader.reads.latest_round(), leader.reads.awaited_round());
-        let asked = leader.timeout_now_target();
+        let transfer_target = leader.timeout_now_target();
         for peer in &mut leader.peers {
             if now >= peer.heartbeat_due(sender.config.heartbeat_interval, awaited) {
                 sender.send_heartbeat(peer, now, round, output);
                 // Recheck that the target has caught up, because a configuration entry may have followed the first
                 // `TimeoutNow`.
                 let has_everything = peer.is_caught_up(sender.log.last_index());
-                let repeats = !sender.config.has_bug(Bug::LostTransferHangs);
-                if asked == Some(peer.node) && has_everything && repeats {
-                    output.messages.push(sender.message(peer.node, MessageBody::TimeoutNow));
+                let resends = !sender.config.has_bug(Bug::LostTransferHangs);
+                if transfer_target == Some(peer.node) && has_everything && resends {
+                    output.messages.push(sender.build_message(peer.node, MessageBody::TimeoutNow));
                 }
             }
         }

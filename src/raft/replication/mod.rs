@@ -2,11 +2,11 @@
 
 mod apply;
 mod batching;
-mod counting;
+mod evicted_entries;
 mod follower;
+mod follower_commit;
 mod forwarding;
 mod leader;
-mod old_entries;
 mod sender;
 mod snapshot;
 mod waiters;

@@ -29,12 +29,12 @@ impl LeaderSender<'_> {
         let (bytes_max, entries_max) =
             (self.config.message_bytes_max, self.config.message_entries_max);
         let mut entries = Vec::new();
-        let bytes = self.log.read(peer.next_index, bytes_max, entries_max, &mut entries);
+        let bytes = self.log.read_entries(peer.next_index, bytes_max, entries_max, &mut entries);
         let last_index = previous_index.plus(entries.len() as u64);
         peer.append_sent(now, last_index, bytes);
         peer.commit_sent(self.log.commit_index().min(last_index));
         let append = self.build_append(previous_index, previous_term, entries);
-        output.messages.push(self.message(peer.node, append));
+        output.messages.push(self.build_message(peer.node, append));
     }
 
     /// Sends the commit index to a follower that is waiting for it, unless an earlier message carried it.
@@ -76,7 +76,7 @@ impl LeaderSender<'_> {
     }
 
     fn empty_append(&self, to: NodeId, previous: EntryId) -> Message {
-        self.message(to, self.build_append(previous.index, previous.term, Vec::new()))
+        self.build_message(to, self.build_append(previous.index, previous.term, Vec::new()))
     }
 
     /// Sends a heartbeat. Rule: its commit index is capped at the follower's match index. Otherwise the follower
@@ -90,17 +90,17 @@ impl LeaderSender<'_> {
     ) {
         let (matched, last) = (peer.match_index, self.log.last_index());
         assert!(matched <= last, "{} matches {matched}, but the log ends at {last}", peer.node);
-        let answered = peer.round_acknowledged;
-        assert!(answered <= round, "{} answered round {answered} before {round}", peer.node);
+        let acked_round = peer.acked_read_round;
+        assert!(acked_round <= round, "{} answered round {acked_round} before {round}", peer.node);
         peer.heartbeat_sent(now);
-        let unproven = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
-        let proven = if unproven { self.log.last_index() } else { peer.match_index };
-        let commit_index = self.log.commit_index().min(proven);
+        let is_uncapped = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
+        let commit_limit = if is_uncapped { self.log.last_index() } else { peer.match_index };
+        let commit_index = self.log.commit_index().min(commit_limit);
         if !peer.quorum_excluded {
             peer.commit_sent(commit_index);
         }
         let body = MessageBody::Heartbeat { commit_index, round };
-        output.messages.push(self.message(peer.node, body));
+        output.messages.push(self.build_message(peer.node, body));
     }
 
     pub(crate) fn build_append(
@@ -130,7 +130,7 @@ impl LeaderSender<'_> {
         output.snapshots.push(SnapshotRequest { to: peer.node });
     }
 
-    pub(crate) fn message(&self, to: NodeId, body: MessageBody) -> Message {
+    pub(crate) fn build_message(&self, to: NodeId, body: MessageBody) -> Message {
         assert_ne!(to, self.config.node, "a leader replicates to itself");
         Message { from: self.config.node, to, term: self.term, body }
     }

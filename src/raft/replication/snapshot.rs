@@ -1,6 +1,6 @@
 //! The effect of snapshots on the log. The host takes, transfers and loads the snapshots themselves.
 //!
-//! A follower whose next entry is neither in memory nor on disk (`old_entries`) is listed in `Output::snapshots`.
+//! A follower whose next entry is neither in memory nor on disk (`evicted_entries`) is listed in `Output::snapshots`.
 //! Until the host reports failure or the follower acknowledges an index from which replication can resume, the
 //! leader sends it only heartbeats and one probe per interval. Each rejected probe repeats the snapshot request, so
 //! the leader recovers from a lost snapshot or acknowledgement.
@@ -14,9 +14,9 @@ impl Raft {
     /// Whether a snapshot up to `index` would advance this replica. Check this just before replacing the state
     /// machine, because the log may have caught up during the transfer.
     pub fn wants_snapshot(&self, index: Index) -> bool {
-        let leads = matches!(self.role, Role::Leader(_));
+        let is_leader = matches!(self.role, Role::Leader(_));
         let any = self.config.has_bug(Bug::OldSnapshotInstalled);
-        !leads && (any || index > self.log.commit_index())
+        !is_leader && (any || index > self.log.commit_index())
     }
 
     /// Returns the earliest position from which a follower that needs a snapshot can resume, for a host whose
@@ -29,7 +29,7 @@ impl Raft {
         if peer.is_none_or(|peer| peer.match_index < snapshot.index) {
             return snapshot.clone();
         }
-        self.log.base(self.membership.at_index(self.log.base_index()).clone())
+        self.log.base_as_snapshot(self.membership.at_index(self.log.base_index()).clone())
     }
 
     /// Discards the entries before `keep_from`, after the host has taken a snapshot.
@@ -76,13 +76,13 @@ impl Raft {
         self.abandon_waiters_if_removed(output);
         let leader = self.leader().unwrap_or(from);
         self.extend_election_timer(now);
-        self.acknowledge(leader, index, output);
+        self.send_append_ack(leader, index, output);
     }
 
     /// Acknowledges the commit index to a leader that sent an unneeded snapshot. Committed entries always match its log.
     pub(crate) fn handle_snapshot_refused(&self, from: NodeId, output: &mut Output) {
         if self.leader() == Some(from) && from != self.config.node {
-            self.acknowledge(from, self.log.commit_index(), output);
+            self.send_append_ack(from, self.log.commit_index(), output);
         }
     }
 

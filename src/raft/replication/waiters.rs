@@ -31,7 +31,7 @@ impl Raft {
     }
 
     /// Waits for the local log to decide a proposal that a leader has appended at `(term, index)`.
-    pub(crate) fn await_entry(
+    pub(crate) fn add_waiter(
         &mut self,
         now: Time,
         (term, index): (Term, Index),
@@ -63,14 +63,14 @@ impl Raft {
         output: &mut Output,
     ) {
         let refusal = Refusal::NotLeader { leader: self.leader() };
-        let place = (snapshot.term, snapshot.index);
-        let agrees = self.log.matches(snapshot.index, snapshot.term);
+        let position = (snapshot.term, snapshot.index);
+        let log_matches = self.log.matches(snapshot.index, snapshot.term);
         let term_at = |index| match index {
             index if index == snapshot.index => Some(snapshot.term),
-            index if agrees => self.log.term_at(index),
+            index if log_matches => self.log.term_at(index),
             _ => None,
         };
-        self.waiters.resolve(place, term_at, checksum_lookup(&self.log), refusal, output);
+        self.waiters.resolve(position, term_at, checksum_lookup(&self.log), refusal, output);
         self.waiters.complete_applied(snapshot.index, output);
     }
 
@@ -78,7 +78,7 @@ impl Raft {
     pub(crate) fn start_waiter_timeout(&mut self, now: Time, output: &mut Output) {
         self.waiters.extend_deadline(now + self.proposal_timeout());
         if self.is_removed() {
-            self.waiters.abandon(output);
+            self.waiters.resolve_as_unknown(output);
         }
     }
 
@@ -86,7 +86,7 @@ impl Raft {
     /// more entries. A removed leader keeps its proposals until it steps down.
     pub(crate) fn abandon_waiters_if_removed(&mut self, output: &mut Output) {
         if self.is_removed() && !matches!(self.role, Role::Leader(_)) {
-            self.waiters.abandon(output);
+            self.waiters.resolve_as_unknown(output);
         }
     }
 
@@ -96,7 +96,7 @@ impl Raft {
             self.suspect_leader(now, output);
         }
         if self.waiters_deadline() <= now {
-            self.waiters.abandon(output);
+            self.waiters.resolve_as_unknown(output);
         }
     }
 

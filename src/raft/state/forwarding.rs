@@ -90,7 +90,7 @@ impl Forwarding {
     }
 
     /// Removes the pending request that a response matches. Responses may be reordered or duplicated.
-    pub(crate) fn take(&mut self, from: NodeId, request: u64) -> Option<Waiter> {
+    pub(crate) fn take_waiter(&mut self, from: NodeId, request: u64) -> Option<Waiter> {
         let at = self.pending.binary_search_by_key(&request, |pending| pending.request_id).ok()?;
         self.pending.get(at).filter(|pending| pending.leader == from)?;
         self.pending.remove(at).map(|pending| pending.waiter)
@@ -99,8 +99,8 @@ impl Forwarding {
     /// Records a received request. Returns whether it is definitely not a duplicate.
     pub(crate) fn record_if_new(&mut self, sender: NodeId, request: u64) -> bool {
         let run_id = request >> RUN_ID_SHIFT;
-        let known = |seen: &SeenRequests| (seen.sender, seen.run_id) == (sender, run_id);
-        let Some(at) = self.seen_requests.iter().rposition(known) else {
+        let is_sender = |seen: &SeenRequests| (seen.sender, seen.run_id) == (sender, run_id);
+        let Some(at) = self.seen_requests.iter().rposition(is_sender) else {
             if self.seen_requests.len() == SENDER_RUNS_MAX {
                 self.seen_requests.pop_front();
             }
@@ -124,8 +124,8 @@ impl DedupWindow {
             self.newest_id = number;
             return true;
         }
-        let back = u32::try_from(self.newest_id - number).unwrap_or(DEDUP_WINDOW);
-        let Some(mark) = 1_u128.checked_shl(back) else { return false };
+        let distance = u32::try_from(self.newest_id - number).unwrap_or(DEDUP_WINDOW);
+        let Some(mark) = 1_u128.checked_shl(distance) else { return false };
         let new = self.seen_bits & mark == 0;
         self.seen_bits |= mark;
         new
@@ -138,7 +138,7 @@ const DEDUP_WINDOW: u32 = u128::BITS;
 /// How many sending processes are tracked to detect duplicate proposals.
 const SENDER_RUNS_MAX: usize = 64;
 
-/// The bits of a request ID from this position up identify the process that sent it, and change at a restart.
+/// The position of a request ID's upper bits, which identify the sending process and change at each restart.
 pub(crate) const RUN_ID_SHIFT: u32 = 31;
 
 #[cfg(test)]

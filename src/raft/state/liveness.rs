@@ -26,11 +26,11 @@ impl Liveness {
     }
 
     /// Records the ID of a node's running process, or `None` if it is down. Returns whether the status changed.
-    pub(crate) fn record(&mut self, node: NodeId, run: Option<u64>) -> bool {
+    pub(crate) fn record(&mut self, node: NodeId, run_id: Option<u64>) -> bool {
         match self.position(node) {
-            Ok(at) => std::mem::replace(&mut self.nodes[at].1, run) != run,
+            Ok(at) => std::mem::replace(&mut self.nodes[at].1, run_id) != run_id,
             Err(at) => {
-                self.nodes.insert(at, (node, run));
+                self.nodes.insert(at, (node, run_id));
                 true
             }
         }

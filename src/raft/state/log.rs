@@ -104,13 +104,13 @@ impl Log {
         self.base.index
     }
 
-    /// The newest snapshot.
+    /// Returns the metadata of the newest snapshot.
     pub(crate) fn snapshot(&self) -> &SnapshotMeta {
         &self.snapshot
     }
 
     /// Returns the position before the first entry in memory, as snapshot metadata.
-    pub(crate) fn base(&self, configuration: Configuration) -> SnapshotMeta {
+    pub(crate) fn base_as_snapshot(&self, configuration: Configuration) -> SnapshotMeta {
         let EntryMeta { index, term, timestamp, .. } = self.base;
         SnapshotMeta { index, term, timestamp, configuration }
     }
@@ -120,7 +120,7 @@ impl Log {
     }
 
     pub(crate) fn last_index(&self) -> Index {
-        self.last().index
+        self.last_meta().index
     }
 
     /// Returns the lowest `previous_index` for which an append can be built, from memory or from disk.
@@ -131,7 +131,7 @@ impl Log {
         stored.map_or(self.base.index, |first| first.min(self.base.index))
     }
 
-    /// Whether the entry at `index` is not in memory, but on the disk.
+    /// Whether the entry at `index` has been evicted from memory but can be read from disk.
     pub(crate) fn is_only_on_disk(&self, index: Index) -> bool {
         index <= self.base.index && self.first_on_disk.is_some_and(|from| from <= index)
     }
@@ -166,7 +166,7 @@ impl Log {
     }
 
     /// Replaces the first placeholder with `entry`, if their index and term match.
-    pub(crate) fn load(&mut self, entry: Entry) {
+    pub(crate) fn load_payload(&mut self, entry: Entry) {
         let Some((first, last)) = self.unloaded_range else { return };
         if entry.index == first && self.matches(first, entry.term) {
             let length = self.payload_bytes_between(first.previous(), first);
@@ -179,12 +179,12 @@ impl Log {
 
     /// Returns the size of the entries between `index` and the first entry whose payload is still on disk.
     pub(crate) fn bytes_loaded_after(&self, index: Index) -> usize {
-        let upto = self.loaded_upto(self.base.index, self.last_index());
+        let upto = self.last_loaded_index(self.base.index, self.last_index());
         self.bytes_between(index.clamp(self.base.index, upto), upto)
     }
 
-    /// Returns the last index, at most `upto`, up to which all entries after `after` have their payloads in memory.
-    fn loaded_upto(&self, after: Index, upto: Index) -> Index {
+    /// Returns the end of the longest prefix of the index range `(after, upto]` whose payloads are all in memory.
+    fn last_loaded_index(&self, after: Index, upto: Index) -> Index {
         match self.unloaded_range {
             Some((first, last)) if after < last => upto.min(first.previous().max(after)),
             _ => upto,
@@ -214,11 +214,11 @@ impl Log {
     }
 
     pub(crate) fn last_term(&self) -> Term {
-        self.last().term
+        self.last_meta().term
     }
 
     pub(crate) fn last_timestamp(&self) -> WallTime {
-        self.last().timestamp
+        self.last_meta().timestamp
     }
 
     /// Returns the timestamp for a new entry: `wall`, or just after the last entry's timestamp if that is later.
@@ -270,7 +270,7 @@ impl Log {
 
     /// Appends the entries starting at `from` to `entries`, adding at most `bytes_max` and stopping at a length of
     /// `entries_max`. An empty `entries` gets one entry regardless of the limits. Returns the bytes added.
-    pub(crate) fn read(
+    pub(crate) fn read_entries(
         &self,
         from: Index,
         bytes_max: usize,
@@ -281,8 +281,12 @@ impl Log {
         let at_least = if entries.is_empty() { from } else { before };
         let count_max = entries_max.saturating_sub(entries.len()) as u64;
         let upto = Index(before.0.saturating_add(count_max)).max(at_least).min(self.last_index());
-        let upto =
-            self.last_within_bytes(before, bytes_max, at_least, self.loaded_upto(before, upto));
+        let upto = self.last_within_bytes(
+            before,
+            bytes_max,
+            at_least,
+            self.last_loaded_index(before, upto),
+        );
         entries.extend(self.iter_between(before, upto).cloned());
         self.bytes_between(before, upto)
     }
@@ -297,7 +301,7 @@ impl Log {
     /// # Panics
     /// If the entry would leave a gap or lower the term.
     pub(crate) fn append(&mut self, entry: Entry) {
-        let last = self.last();
+        let last = self.last_meta();
         assert_eq!(entry.index, last.index.next(), "a gap in the log");
         assert!(entry.term >= last.term, "term {} after {}", entry.term, last.term);
         let cumulative_bytes = last.cumulative_bytes + entry.payload.len() as u64;
@@ -325,7 +329,7 @@ impl Log {
         self.payload_bytes_between(self.commit_index, self.last_index())
     }
 
-    /// Commits up to `index`.
+    /// Advances the commit index to `index`, unless it is already higher.
     ///
     /// # Panics
     /// If `index` lies beyond the log.
@@ -339,7 +343,7 @@ impl Log {
     /// one entry is output regardless of its size.
     pub(crate) fn emit_committed(&mut self, bytes_max: usize, output: &mut Output) {
         let (applied, before) = (self.applied_index, self.applying_index);
-        let ready = self.loaded_upto(before, self.commit_index);
+        let ready = self.last_loaded_index(before, self.commit_index);
         let at_least = before.max(applied.next()).min(ready);
         let upto = self.last_within_bytes(applied, bytes_max, at_least, ready);
         // Rule: entries are applied once each, in log order. Otherwise the replicas' state machines would diverge.
@@ -355,8 +359,8 @@ impl Log {
     /// # Panics
     /// If `index` was never output for applying.
     pub(crate) fn applied_to(&mut self, index: Index) -> bool {
-        let handed_out = self.applying_index;
-        assert!(index <= handed_out, "applied {index}, but handed out only up to {handed_out}");
+        let applying = self.applying_index;
+        assert!(index <= applying, "applied {index}, but handed out only up to {applying}");
         if index <= self.applied_index {
             return false;
         }
@@ -407,19 +411,23 @@ impl Log {
     /// # Panics
     /// If the snapshot covers nothing new.
     pub(crate) fn restore(&mut self, snapshot: SnapshotMeta) {
-        let follows = self.matches(snapshot.index, snapshot.term);
-        self.reset_to_snapshot(snapshot, follows);
+        let keeps_suffix = self.matches(snapshot.index, snapshot.term);
+        self.reset_to_snapshot(snapshot, keeps_suffix);
     }
 
-    /// Restarts the log after `snapshot`, keeping the later entries only if `follows` is set.
-    pub(crate) fn reset_to_snapshot(&mut self, snapshot: SnapshotMeta, follows: bool) {
+    /// Restarts the log after `snapshot`, keeping the later entries only if `keeps_suffix` is set.
+    pub(crate) fn reset_to_snapshot(&mut self, snapshot: SnapshotMeta, keeps_suffix: bool) {
         let commit = self.commit_index;
         assert!(snapshot.index > commit, "snapshot at {}, commit {commit}", snapshot.index);
         let keeps_unloaded =
             self.unloaded_range.take().is_some_and(|(_, last)| last > snapshot.index);
-        assert!(!(follows && keeps_unloaded), "the snapshot at {} was not offered", snapshot.index);
+        assert!(
+            !(keeps_suffix && keeps_unloaded),
+            "the snapshot at {} was not offered",
+            snapshot.index
+        );
         let mut payload_sum = 0;
-        if follows {
+        if keeps_suffix {
             let covered = self.entries.partition_point(|sized| sized.entry.index <= snapshot.index);
             payload_sum =
                 self.entries.drain(..covered).next_back().map_or(0, |last| last.cumulative_bytes);
@@ -438,11 +446,11 @@ impl Log {
     pub(crate) fn check_invariants(&self) {
         let (base, snapshot) = (self.base.index, self.snapshot.index);
         let (commit, last) = (self.commit_index, self.last_index());
-        let (applied, handed_out) = (self.applied_index, self.applying_index);
+        let (applied, applying) = (self.applied_index, self.applying_index);
         assert!(base <= applied, "base {base}, applied {applied}");
         assert!(snapshot <= applied, "snapshot {snapshot}, applied {applied}");
-        assert!(applied <= handed_out, "applied {applied}, handed out {handed_out}");
-        assert!(handed_out <= commit, "handed out {handed_out}, commit {commit}");
+        assert!(applied <= applying, "applied {applied}, handed out {applying}");
+        assert!(applying <= commit, "handed out {applying}, commit {commit}");
         assert!(commit <= last, "commit {commit}, last {last}");
         let mut previous = self.base;
         for sized in &self.entries {
@@ -458,7 +466,7 @@ impl Log {
         }
     }
 
-    /// Returns the greatest index in `at_least..=upto` that is within `bytes_max` of `after`, or else `at_least`.
+    /// Returns the last index, clamped to `at_least..=upto`, up to which the entries after `after` fit in `bytes_max`.
     fn last_within_bytes(
         &self,
         after: Index,
@@ -499,7 +507,7 @@ impl Log {
         self.entries.range(offset_of(after)..offset_of(upto)).map(|sized| &sized.entry)
     }
 
-    fn last(&self) -> EntryMeta {
+    fn last_meta(&self) -> EntryMeta {
         self.entries.back().map_or(self.base, EntryMeta::from)
     }
 

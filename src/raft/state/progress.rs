@@ -31,12 +31,12 @@ pub(crate) struct Progress {
     /// The index up to which the follower's log durably matches the leader's. Advanced by acknowledgements;
     /// decreases only if the follower reports data loss. `match_index < next_index`.
     pub(crate) match_index: Index,
-    /// The follower's highest acknowledgement that counts towards commitment. Never decreases. It equals
-    /// `match_index` unless the follower has sent provisional responses, as after data loss.
+    /// The follower's highest acknowledgement that counts towards commitment. Never decreases. It equals `match_index`
+    /// unless some responses were excluded from quorums, as after data loss.
     pub(crate) quorum_match_index: Index,
     /// The highest index that the follower acknowledged while its state machine had reached its latest
     /// configuration. Never decreases; at most `quorum_match_index`.
-    pub(crate) state_ready_index: Index,
+    pub(crate) config_applied_index: Index,
     /// Whether the follower's last response was marked as counting in no quorum, as after data loss.
     pub(crate) quorum_excluded: bool,
     /// The index of the next entry to send. Advanced optimistically while replicating, and moved back by a rejection.
@@ -57,9 +57,9 @@ pub(crate) struct Progress {
     last_sent_at: Time,
     heartbeat_sent_at: Time,
     /// The latest read round that the follower has acknowledged. At most the leader's current round.
-    pub(crate) round_acknowledged: u64,
+    pub(crate) acked_read_round: u64,
     /// The latest read round whose response can back a lease: the follower promised to withhold its vote for long
-    /// enough, and its clock passed the drift check. At most `round_acknowledged`.
+    /// enough, and its clock passed the drift check. At most `acked_read_round`.
     pub(crate) lease_round: u64,
     pub(crate) clock_drift: DriftCheck,
 }
@@ -135,7 +135,7 @@ impl Progress {
             incarnation: None,
             match_index: Index::ZERO,
             quorum_match_index: Index::ZERO,
-            state_ready_index: Index::ZERO,
+            config_applied_index: Index::ZERO,
             quorum_excluded: false,
             next_index: last_index.next(),
             reported_commit: Index::ZERO,
@@ -146,7 +146,7 @@ impl Progress {
             last_contact: now,
             last_sent_at: now,
             heartbeat_sent_at: now,
-            round_acknowledged: 0,
+            acked_read_round: 0,
             lease_round: 0,
             clock_drift: DriftCheck::default(),
         }
@@ -238,7 +238,7 @@ impl Progress {
     }
 
     /// Restarts the heartbeat and check-quorum timers when an idle group becomes active.
-    pub(crate) fn wake(&mut self, now: Time) {
+    pub(crate) fn reset_timers(&mut self, now: Time) {
         self.last_contact = now;
         self.last_sent_at = now;
     }
@@ -248,12 +248,12 @@ impl Progress {
     /// An append normally replaces a heartbeat, but its response waits for a disk. So a follower that is silent, or
     /// has not acknowledged the awaited round, gets heartbeats regardless of appends.
     pub(crate) fn heartbeat_due(&self, interval: Micros, awaited_round: Option<u64>) -> Time {
-        let round_missing = awaited_round.is_some_and(|round| self.round_acknowledged < round);
+        let round_missing = awaited_round.is_some_and(|round| self.acked_read_round < round);
         let quiet_since = self.last_sent_at.min(self.last_contact).max(self.heartbeat_sent_at);
         if round_missing { self.heartbeat_sent_at + interval } else { quiet_since + interval }
     }
 
-    /// Records a response for check-quorum, unless it is `provisional`.
+    /// Records a response for check-quorum, unless the follower marked it `provisional` (excluded from quorums).
     pub(crate) fn record_response(&mut self, now: Time, provisional: bool) {
         self.quorum_excluded = provisional;
         if !provisional {
@@ -298,8 +298,8 @@ impl Progress {
     /// stale or duplicate rejection.
     ///
     /// A rejection at or below the match index is stale, or the follower has lost its log. Probing again would loop
-    /// for ever, so the leader relies on a heartbeat to make the follower detect the loss (`doubt`).
-    pub(crate) fn reject(&mut self, rejected_index: Index, resume_after: Index) -> bool {
+    /// for ever, so the leader relies on a heartbeat to make the follower detect the loss (`data_loss`).
+    pub(crate) fn handle_rejection(&mut self, rejected_index: Index, resume_after: Index) -> bool {
         let stale = match &self.state {
             ProgressState::Probe { .. } => self.next_index.previous() != rejected_index,
             ProgressState::Replicate { .. } => false,
@@ -340,13 +340,13 @@ impl Progress {
     pub(crate) fn heartbeat_answered(&mut self, now: Time, interval: Micros) -> HeartbeatAction {
         match &mut self.state {
             ProgressState::Probe { probed_at } => {
-                probed_at.take_if(|asked| now.since(*asked) >= interval);
+                probed_at.take_if(|sent_at| now.since(*sent_at) >= interval);
                 HeartbeatAction::Continue
             }
             ProgressState::Replicate { window, advanced_at } => {
                 let counted = !self.quorum_excluded && self.quorum_match_index == self.match_index;
-                let settled = window.is_empty() && counted;
-                if settled || now.since(*advanced_at) < interval {
+                let is_idle = window.is_empty() && counted;
+                if is_idle || now.since(*advanced_at) < interval {
                     return HeartbeatAction::Continue;
                 }
                 *advanced_at = now;
@@ -369,19 +369,19 @@ impl Progress {
         assert!(*match_index <= last_index, "{node}: match {match_index}, last {last_index}");
         let counted = self.quorum_match_index;
         assert!(counted <= last_index, "{node}: vouched {counted}, last {last_index}");
-        assert!(self.state_ready_index <= counted, "{node}: ready beyond {counted}");
-        assert!(self.lease_round <= self.round_acknowledged, "{node}: an unanswered promise");
+        assert!(self.config_applied_index <= counted, "{node}: ready beyond {counted}");
+        assert!(self.lease_round <= self.acked_read_round, "{node}: an unanswered promise");
         if let ProgressState::Replicate { window, .. } = &self.state {
             let bytes: usize = window.appends.iter().map(|append| append.1).sum();
             assert_eq!(bytes, window.bytes, "{node}: bytes in flight");
         }
     }
 
-    /// Returns the next index for a new probe: after the match index, or after the log's end if nothing has matched. The
-    /// probe stays within memory, because the follower may have more than it acknowledged and need no snapshot.
+    /// Returns the next index for a new probe: after the match index, or after the log's end if nothing has matched. It
+    /// never precedes the in-memory log, as a follower may have more than it acknowledged and need no snapshot.
     fn next_probe_index(&self, log: LogRange) -> Index {
-        let known = self.match_index > Index::ZERO;
-        let next = if known { self.match_index.next() } else { log.last.next() };
+        let has_match = self.match_index > Index::ZERO;
+        let next = if has_match { self.match_index.next() } else { log.last.next() };
         next.max(log.base.next())
     }
 

@@ -10,7 +10,7 @@ use sunstar_base::limits::NODES_MAX;
 use crate::types::Configuration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tally {
+pub(crate) enum VoteResult {
     /// A majority granted the vote; during joint consensus, a majority of both the old and the new voters.
     Won,
     /// So many voters rejected the candidate that it cannot reach a quorum.
@@ -27,7 +27,7 @@ pub(crate) enum Tally {
 /// If a voter list is longer than `NODES_MAX`, which decoding rejects.
 ///
 /// Source: Raft, figure 2, "Leaders"; the term check of section 5.4.2 is the caller's.
-pub(crate) fn reached<T: Copy + Ord + Default>(
+pub(crate) fn quorum_value<T: Copy + Ord + Default>(
     configuration: &Configuration,
     value: impl Fn(NodeId) -> T,
 ) -> Option<T> {
@@ -39,15 +39,15 @@ pub(crate) fn reached<T: Copy + Ord + Default>(
 }
 
 /// Counts `votes`, one per responding node. A joint configuration needs both majorities.
-pub(crate) fn tally_votes(configuration: &Configuration, votes: &[(NodeId, bool)]) -> Tally {
+pub(crate) fn tally_votes(configuration: &Configuration, votes: &[(NodeId, bool)]) -> VoteResult {
     let incoming = tally_majority(&configuration.voters, votes);
     if configuration.outgoing.is_empty() {
         return incoming;
     }
     match (incoming, tally_majority(&configuration.outgoing, votes)) {
-        (Tally::Won, Tally::Won) => Tally::Won,
-        (Tally::Lost, _) | (_, Tally::Lost) => Tally::Lost,
-        _ => Tally::Pending,
+        (VoteResult::Won, VoteResult::Won) => VoteResult::Won,
+        (VoteResult::Lost, _) | (_, VoteResult::Lost) => VoteResult::Lost,
+        _ => VoteResult::Pending,
     }
 }
 
@@ -82,18 +82,18 @@ fn majority_value<T: Copy + Ord + Default, const CAPACITY: usize>(
     values[count - majority(count)]
 }
 
-fn tally_majority(half: &[NodeId], votes: &[(NodeId, bool)]) -> Tally {
-    let cast = |wanted: bool| {
+fn tally_majority(half: &[NodeId], votes: &[(NodeId, bool)]) -> VoteResult {
+    let count_votes = |wanted: bool| {
         let matches = |voter: &&NodeId| votes.contains(&(**voter, wanted));
         half.iter().filter(matches).count()
     };
     let needed = majority(half.len());
-    if cast(true) >= needed {
-        Tally::Won
-    } else if half.len() - cast(false) < needed {
-        Tally::Lost
+    if count_votes(true) >= needed {
+        VoteResult::Won
+    } else if half.len() - count_votes(false) < needed {
+        VoteResult::Lost
     } else {
-        Tally::Pending
+        VoteResult::Pending
     }
 }
 
@@ -123,22 +123,22 @@ mod tests {
     #[test]
     fn a_joint_quorum_uses_the_lower_of_both_majorities() {
         let value = |node: NodeId| [0, 7, 5, 3, 9, 1][usize::try_from(node.0).expect("small")];
-        assert_eq!(reached(&joint_config(&[1], &[]), value), Some(7));
-        assert_eq!(reached(&joint_config(&[1, 2], &[]), value), Some(5));
-        assert_eq!(reached(&joint_config(&[1, 2, 3], &[]), value), Some(5));
-        assert_eq!(reached(&joint_config(&[1, 2, 3, 4], &[]), value), Some(5));
-        assert_eq!(reached(&joint_config(&[1, 2, 4], &[2, 3, 5]), value), Some(3));
-        assert_eq!(reached(&joint_config(&[], &[]), value), None);
+        assert_eq!(quorum_value(&joint_config(&[1], &[]), value), Some(7));
+        assert_eq!(quorum_value(&joint_config(&[1, 2], &[]), value), Some(5));
+        assert_eq!(quorum_value(&joint_config(&[1, 2, 3], &[]), value), Some(5));
+        assert_eq!(quorum_value(&joint_config(&[1, 2, 3, 4], &[]), value), Some(5));
+        assert_eq!(quorum_value(&joint_config(&[1, 2, 4], &[2, 3, 5]), value), Some(3));
+        assert_eq!(quorum_value(&joint_config(&[], &[]), value), None);
     }
 
     #[test]
     fn joint_consensus_needs_both_majorities() {
         let joint = joint_config(&[1, 2, 3], &[3, 4, 5]);
         let yes = |ids: &[u64]| ids.iter().map(|&id| (NodeId(id), true)).collect::<Vec<_>>();
-        assert_eq!(tally_votes(&joint, &yes(&[1, 2, 3])), Tally::Pending);
-        assert_eq!(tally_votes(&joint, &yes(&[1, 2, 4, 5])), Tally::Won);
+        assert_eq!(tally_votes(&joint, &yes(&[1, 2, 3])), VoteResult::Pending);
+        assert_eq!(tally_votes(&joint, &yes(&[1, 2, 4, 5])), VoteResult::Won);
         let no = [(NodeId(4), false), (NodeId(5), false), (NodeId(1), true), (NodeId(2), true)];
-        assert_eq!(tally_votes(&joint, &no), Tally::Lost);
+        assert_eq!(tally_votes(&joint, &no), VoteResult::Lost);
     }
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
         let mut three = joint_config(&[1, 2, 3], &[]);
         three.learners = node_ids(&[4]);
         let votes = [(NodeId(1), true), (NodeId(4), true), (NodeId(9), true)];
-        assert_eq!(tally_votes(&three, &votes), Tally::Pending);
+        assert_eq!(tally_votes(&three, &votes), VoteResult::Pending);
     }
 
     #[test]
@@ -166,7 +166,11 @@ mod tests {
             let outgoing = naive_quorum_value(&configuration.outgoing, &value);
             let expected =
                 if configuration.outgoing.is_empty() { incoming } else { incoming.min(outgoing) };
-            assert_eq!(reached(&configuration, value), expected, "{configuration:?} {values:?}");
+            assert_eq!(
+                quorum_value(&configuration, value),
+                expected,
+                "{configuration:?} {values:?}"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use sunstar_base::{Index, Micros, NodeId, Time};
 
 use crate::types::{Lease, Output};
 
-/// A leader's reads that wait for a quorum.
+/// A leader's pending reads, each waiting for a quorum to acknowledge a round of heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct ReadRounds {
     /// The number of the latest heartbeat round; 0 before the first. Never decreases within a term.
@@ -33,7 +33,7 @@ pub(crate) enum ReadOrigin {
     Follower(NodeId, u64),
 }
 
-/// A follower's reads that wait for its leader.
+/// The reads that a follower has forwarded to its leader, and that await a read index.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedReads {
     /// The unanswered reads, in order of request ID and deadline.
@@ -66,7 +66,7 @@ impl ReadRounds {
     }
 
     /// Returns the start time of the oldest pending read in `first_round` or later.
-    pub(crate) fn waiting_since(&self, first_round: u64) -> Option<Time> {
+    pub(crate) fn oldest_start_from(&self, first_round: u64) -> Option<Time> {
         let at = self.pending.partition_point(|read| read.round < first_round);
         self.pending.get(at).map(|read| read.begun_at)
     }
@@ -120,9 +120,9 @@ impl ForwardedReads {
 /// The followers to which a leader sends the heartbeats that confirm reads.
 #[derive(Debug)]
 pub(crate) enum ReadTargets {
-    /// All followers, from `first_round` on. Without `ask_quorum_first`, the leader stays in this state.
+    /// Read heartbeats go to all followers, from `first_round` on. This is the only state without `ask_quorum_first`.
     All { first_round: u64 },
-    /// Only `nodes`, the fastest quorum, from `first_round` on and up to the time `expires_at`.
+    /// Read heartbeats go only to `nodes`, the fastest quorum, from `first_round` until the time `expires_at`.
     Fastest { nodes: Vec<NodeId>, first_round: u64, expires_at: Time },
 }
 
@@ -163,8 +163,8 @@ pub(crate) struct VotePromise {
 impl Lease {
     /// Whether the drift bound lets a voter's clock advance by `voters` while the leader's advances by `own`.
     pub(crate) fn allows_drift(self, own: Micros, voters: Micros) -> bool {
-        let slowed = u128::from(voters.0) * u128::from(100_u64.saturating_sub(self.drift_percent));
-        slowed <= u128::from(own.0) * 100
+        let scaled = u128::from(voters.0) * u128::from(100_u64.saturating_sub(self.drift_percent));
+        scaled <= u128::from(own.0) * 100
     }
 
     /// Returns the length of a lease: the election `timeout` less the allowed drift.
@@ -180,13 +180,13 @@ impl LeaderLease {
     }
 
     /// Ends the lease until the next confirmed read round renews it.
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn expire(&mut self) {
         self.expires_at = Time(0);
     }
 }
 
 impl VotePromise {
-    /// Returns the initial promise. With leases, a restarted voter withholds its vote for `timeout`.
+    /// Returns a starting replica's vote promise. With leases, it withholds its vote for `timeout`.
     pub(crate) fn at_start(now: Time, lease: Option<Lease>, timeout: Micros) -> Self {
         Self { leader: None, expires_at: lease.map_or(Time(0), |_| now + timeout) }
     }

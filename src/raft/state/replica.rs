@@ -60,9 +60,9 @@ impl Raft {
     /// Whether the leader must exclude this replica's responses from quorums. A membership change must not rely on
     /// a replica that is barred from leading, or the new configuration might have no electable voter.
     pub(crate) fn is_excluded_from_quorums(&self) -> bool {
-        let learns = || !self.configuration().is_voter(self.config.node);
+        let is_non_voter = || !self.configuration().is_voter(self.config.node);
         let changes = || self.configuration_index() > self.commit_index();
-        self.may_have_lost_data() || self.campaign_barred && (learns() || changes())
+        self.may_have_lost_data() || self.campaign_barred && (is_non_voter() || changes())
     }
 
     /// Returns the entries after `after` up to `upto`, or `None` unless all of them are in memory.
@@ -154,17 +154,17 @@ impl Raft {
     /// Whether `node` may be sent a message: it is a member, or has recently sent one.
     pub(crate) fn may_send_to(&self, now: Time, node: NodeId) -> bool {
         self.membership.current().is_member(node)
-            || self.non_member_contacts.is_fresh(now, node, &self.config)
+            || self.non_member_contacts.is_recent(now, node, &self.config)
     }
 
-    pub(crate) fn message(&self, to: NodeId, body: MessageBody) -> Message {
+    pub(crate) fn build_message(&self, to: NodeId, body: MessageBody) -> Message {
         Message { from: self.config.node, to, term: self.hard_state.term, body }
     }
 
     /// Sends a message that reveals neither log nor vote. It waits for the disk only if `output` has a new hard state.
     pub(crate) fn send(&self, to: NodeId, body: MessageBody, output: &mut Output) {
         assert!(!body.needs_durability(), "{body:?} must wait for the disk");
-        let message = self.message(to, body);
+        let message = self.build_message(to, body);
         if output.hard_state.is_some() {
             output.messages_after_durable.push(message);
         } else {

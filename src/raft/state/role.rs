@@ -9,8 +9,8 @@ use crate::types::RoleKind;
 #[derive(Debug)]
 pub(crate) enum Role {
     Follower(Follower),
-    PreCandidate(Candidacy),
-    Candidate(Candidacy),
+    PreCandidate(CandidateState),
+    Candidate(CandidateState),
     Leader(Leader),
 }
 
@@ -23,13 +23,13 @@ pub(crate) struct Follower {
     pub(crate) last_contact: Time,
     /// The failure detector's ID of the leader's process when this replica began to follow it; `None` if unknown.
     pub(crate) leader_run_id: Option<u64>,
-    /// Whether the leader's node is up, but has yet to answer this follower's `WhoLeads`.
+    /// Whether the leader's node is up, but has yet to confirm that it still leads (in response to `WhoLeads`).
     pub(crate) suspects_leader: bool,
-    /// When this follower last broadcast `WhoLeads`.
+    /// When this follower last asked all voters who the leader is (`WhoLeads`).
     pub(crate) leader_queried_at: Option<Time>,
     /// When the election timer fires. It may be in the past while the timer is paused (`is_election_timer_paused`).
     pub(crate) election_at: Time,
-    /// The index up to which the current leader's appends have proven that the two logs match.
+    /// The index up to which the current leader's appends have proven that the local log matches the leader's.
     pub(crate) verified_index: Index,
     /// The highest commit index in the current leader's heartbeats. This replica must have acknowledged that index.
     pub(crate) heartbeat_commit: Index,
@@ -39,7 +39,7 @@ pub(crate) struct Follower {
 }
 
 #[derive(Debug)]
-pub(crate) struct Candidacy {
+pub(crate) struct CandidateState {
     /// The voters that have responded, and whether each granted its vote. Only a voter's first response counts.
     pub(crate) votes: Vec<(NodeId, bool)>,
     /// When this election times out and the next one starts.
@@ -117,7 +117,7 @@ impl Leader {
     }
 }
 
-impl Candidacy {
+impl CandidateState {
     /// Records a voter's response, ignoring duplicates.
     pub(crate) fn record_vote(&mut self, from: NodeId, granted: bool) {
         if !self.has_voted(from) {
@@ -131,7 +131,7 @@ impl Candidacy {
 }
 
 impl Leader {
-    /// Returns the transfer's target once it has been sent `TimeoutNow`, which heartbeats then repeat.
+    /// Returns the leadership transfer's target if it has been sent `TimeoutNow`, which is resent with heartbeats.
     pub(crate) fn timeout_now_target(&self) -> Option<NodeId> {
         let transfer = self.transfer.filter(|transfer| transfer.timeout_now_sent)?;
         assert!(self.lease.revoked, "keeps its lease after TimeoutNow to {}", transfer.to);

@@ -34,7 +34,7 @@ pub(crate) struct Waiters {
     /// The committed proposals that wait to be applied, in index order.
     awaiting_apply: VecDeque<AppendedProposal>,
     /// When a non-leader resolves its undecided proposals as `Unknown`. Extended by each append or heartbeat.
-    give_up_at: Time,
+    expires_at: Time,
 }
 
 impl Waiters {
@@ -47,11 +47,11 @@ impl Waiters {
     }
 
     pub(crate) fn extend_deadline(&mut self, give_up_at: Time) {
-        self.give_up_at = self.give_up_at.max(give_up_at);
+        self.expires_at = self.expires_at.max(give_up_at);
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        if self.uncommitted.is_empty() { Time(u64::MAX) } else { self.give_up_at }
+        if self.uncommitted.is_empty() { Time(u64::MAX) } else { self.expires_at }
     }
 
     pub(crate) fn push(&mut self, proposal: AppendedProposal, give_up_at: Time) {
@@ -106,7 +106,7 @@ impl Waiters {
     }
 
     /// Resolves all undecided proposals as `Unknown`. Committed ones still complete when they are applied.
-    pub(crate) fn abandon(&mut self, output: &mut Output) {
+    pub(crate) fn resolve_as_unknown(&mut self, output: &mut Output) {
         for proposal in self.uncommitted.drain(..) {
             proposal.report(Outcome::Unknown, output);
         }

@@ -76,10 +76,10 @@ fn three_replicas_elect_one_and_commit_what_it_proposes() {
     let leader = group.leader().expect("elected");
     let mut output = Output::default();
     let payload = Bytes::copy_of(b"x");
-    let place = group.replicas[leader]
+    let position = group.replicas[leader]
         .propose(group.now, WallTime(5), payload.clone(), &mut output)
         .expect("leads");
-    assert_eq!(place, (Term(1), Index(2)));
+    assert_eq!(position, (Term(1), Index(2)));
     group.perform_output(leader, output);
     group.run_until(|group| group.replicas.iter().all(|raft| raft.commit_index() == Index(2)));
     for committed in &group.committed_payloads {

@@ -32,8 +32,8 @@ pub struct RaftConfig {
     pub node: NodeId,
     /// This node's incarnation (disk identity); `None` if the host does not track incarnations.
     pub incarnation: Option<Incarnation>,
-    /// Seeds election timeouts; mix node and group in, or replicas campaign in step. It may be the same at every
-    /// start. [`Raft::with_life`](super::super::Raft::with_life) does not use it.
+    /// The seed of election timeouts. It must vary by node and group, or replicas campaign simultaneously. It may be
+    /// the same at every start. [`Raft::with_life`](super::super::Raft::with_life) does not use it.
     pub seed: u64,
     /// The base election timeout. A follower campaigns after a random 1 to 2 times this without leader contact.
     pub election_timeout: Micros,
@@ -87,7 +87,7 @@ pub struct Lease {
 }
 
 impl RaftConfig {
-    /// Settings that suit nodes in one data centre.
+    /// Returns default settings, which suit nodes in one data centre.
     pub fn new(group: GroupId, node: NodeId) -> Self {
         Self {
             group,

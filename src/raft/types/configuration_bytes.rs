@@ -140,13 +140,15 @@ impl Configuration {
 
     /// Validates `voters_next`. A current voter may also be listed as a learner only if the change demotes it.
     fn check_staging(&self) -> Result<(), ConfigurationError> {
-        let within = |list: &[NodeId], node: &NodeId| list.binary_search(node).is_ok();
-        let receives = |node: &NodeId| within(&self.voters, node) || within(&self.learners, node);
-        if !self.voters_next.iter().all(receives) {
+        let contains = |list: &[NodeId], node: &NodeId| list.binary_search(node).is_ok();
+        let is_member =
+            |node: &NodeId| contains(&self.voters, node) || contains(&self.learners, node);
+        if !self.voters_next.iter().all(is_member) {
             return Err(ConfigurationError::Staging);
         }
-        let stays = |node: &NodeId| within(&self.voters, node) && within(&self.voters_next, node);
-        if self.learners.iter().any(stays) {
+        let stays_voter =
+            |node: &NodeId| contains(&self.voters, node) && contains(&self.voters_next, node);
+        if self.learners.iter().any(stays_voter) {
             return Err(ConfigurationError::VoterAndLearner);
         }
         Ok(())

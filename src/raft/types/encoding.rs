@@ -19,10 +19,10 @@ pub enum DecodeError {
     /// The bytes are of another version of the format, or are damaged.
     #[error("the Raft encoding has version {0}, but this program reads only version {VERSION}")]
     Version(u8),
-    /// The bytes end within a field, or before a length or count is reached.
+    /// The input ends in the middle of a field, or is shorter than an encoded length or count requires.
     #[error("the Raft encoding is cut short")]
     Truncated,
-    /// This many bytes follow the end of the value.
+    /// The input has the given number of extra bytes after the encoded value.
     #[error("{0} bytes follow the end of the Raft encoding")]
     TrailingBytes(usize),
     /// An enum tag or a flag has an unknown value.
@@ -124,7 +124,7 @@ fn decode<T: Codec>(mut bytes: &[u8]) -> Result<T, DecodeError> {
 trait Codec: Sized {
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Takes the value off the front of `bytes`.
+    /// Decodes a value from the start of `bytes`, and advances `bytes` past it.
     fn read(bytes: &mut &[u8]) -> Result<Self, DecodeError>;
 }
 

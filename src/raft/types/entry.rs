@@ -7,7 +7,7 @@ use sunstar_base::{Bytes, Index, Term, WallTime};
 pub enum EntryKind {
     /// Commands for the state machine; the payload is opaque to Raft.
     Command,
-    /// The entry a new leader appends to learn what is committed. Empty payload.
+    /// The empty entry that a new leader appends in order to commit the entries of earlier terms.
     Noop,
     /// A configuration, effective from the moment it is appended; the payload is its encoding.
     Configuration,

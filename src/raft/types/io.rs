@@ -38,7 +38,7 @@ pub enum Input {
     Evicted {
         /// The first entry to keep in memory; at most one after the last applied.
         keep_from: Index,
-        /// The first entry on the disk.
+        /// The first index that the host can read back from disk.
         stored_from: Index,
     },
     /// The host's response to a request in `Output::entries_wanted`.
@@ -171,7 +171,7 @@ pub struct SnapshotRequest {
     pub to: NodeId,
 }
 
-/// Entries to be read from the disk for a follower: answered by `Input::EntriesRead`.
+/// A request to read entries from disk for a follower. The host responds with `Input::EntriesRead`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntriesRequest {
     /// The follower that needs the entries.

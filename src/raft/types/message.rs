@@ -111,7 +111,7 @@ pub enum MessageBody {
     },
     /// Makes the receiver start an election immediately, to transfer leadership (thesis, section 3.10).
     TimeoutNow,
-    /// A member looks for its leader: the leader answers with a heartbeat.
+    /// A member's query for the current leader, which responds with a heartbeat.
     WhoLeads,
     /// A proposal forwarded to the leader. It is never retried, because a retry could be applied twice.
     Propose {
@@ -136,7 +136,7 @@ pub enum MessageBody {
     },
     /// The response to `Survey`. The message's term is the responder's current term.
     SurveyResponse {
-        /// The ID of the request being answered; 0 if a founder of a new group announces that it can now vote.
+        /// The ID of the request being answered; 0 if a new group's initial voter announces that it can now vote.
         request: u64,
         /// The state of the responder's term and log.
         standing: Standing,

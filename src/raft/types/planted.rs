@@ -159,7 +159,7 @@ pub enum Bug {
     AnySurveyCounts,
     /// A replica with a blank disk assumes that the group is new, and votes immediately.
     BlankReplicaVotesAtOnce,
-    /// A wiped replica skips asking peers for their terms if the configuration names its disk, even as a voter.
+    /// A wiped voter skips querying its peers' terms if the configuration has its disk ID, as only a learner may.
     NamedReplicaIsCertain,
     /// A blank replica that replays the log mistakes a later configuration for the group's initial one.
     PastConfigurationIsAFirstStart,
@@ -169,7 +169,7 @@ pub enum Bug {
     RefusedProbeIsRepeated,
 
     // --- request IDs across restarts ---
-    /// A restarted follower sends requests without changing its disk, so the next restart reuses their IDs.
+    /// A restarted follower sends requests without persisting the restart, so the next restart reuses their IDs.
     LifeNotRecorded,
     /// A restarted follower sends a request before the write that makes its ID unique is durable.
     RequestBeforeLifeIsRecorded,

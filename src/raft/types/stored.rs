@@ -32,7 +32,7 @@ pub struct SnapshotMeta {
 pub struct Stored {
     /// The hard state; default on first start.
     pub hard_state: HardState,
-    /// The snapshot the state machine was restored from; on first start index 0 and the initial configuration.
+    /// The snapshot that the state machine was restored from. At the first start: index 0 and the initial configuration.
     pub snapshot: SnapshotMeta,
     /// The entries after the snapshot, without gaps, up to the first damaged one. Leave this empty if the log's
     /// entry at the snapshot's index is missing or has another term: such a log is older than the snapshot, which

@@ -23,9 +23,9 @@ pub enum Event {
     /// A membership change was requested or has completed.
     #[non_exhaustive]
     Members {
-        /// As [`Status::members`](crate::Status::members).
+        /// The most recently requested membership, as in [`Status::members`](crate::Status::members).
         members: Members,
-        /// As [`Status::is_changing`](crate::Status::is_changing).
+        /// Whether the change is still in progress, as in [`Status::is_changing`](crate::Status::is_changing).
         is_changing: bool,
     },
     /// This server has entered a new phase.

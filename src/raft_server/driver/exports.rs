@@ -15,7 +15,7 @@ use crate::api::error::{ConfigError, Error};
 use crate::api::machine::Replicated;
 use crate::parts::{CHUNK_BYTES_MAX, FRAME_BYTES_MAX, StorageError};
 use crate::protocol::calls::{Call, ExportRequest, Request};
-use crate::protocol::export::{ExportPreamble, Import};
+use crate::protocol::export::{ExportPreamble, ImportRequest};
 
 const MAGIC: &[u8; 8] = b"SUNSREXP";
 const VERSION: u32 = 1;
@@ -50,12 +50,14 @@ impl<M: Replicated> Handle<M> {
         mode: ExportMode,
         mut out: impl AsyncWrite + Unpin,
     ) -> Result<(), Error> {
-        let has_log = mode == ExportMode::Salvage;
-        if !has_log {
+        let includes_unapplied = mode == ExportMode::Salvage;
+        if !includes_unapplied {
             self.read_barrier().await?;
         }
-        let (parts, mut taken) = mpsc::channel(1);
-        let exported = self.call(move |done| Call::Export(ExportRequest { has_log, parts, done }));
+        let (chunk_sender, mut taken) = mpsc::channel(1);
+        let exported = self.call(move |done| {
+            Call::Export(ExportRequest { includes_unapplied, chunk_sender, done })
+        });
         let writing = async {
             out.write_all(&[&MAGIC[..], &VERSION.to_le_bytes()].concat()).await?;
             let mut checksum = 0;
@@ -105,9 +107,9 @@ impl HostHandle {
         };
         let mut parts = ExportReader { input, checksum: 0 };
         let (preamble, (mut sender, chunks)) = (parts.preamble().await?, mpsc::channel(1));
-        let import = Box::new(Import { group, founding, preamble, chunks });
+        let import = Box::new(ImportRequest { group, founding, preamble, chunks });
         let imported = self.request(|done| Request::Import(import, done));
-        let feeding = async move {
+        let sending = async move {
             // If the host stops accepting chunks, its response carries the reason.
             while poll_fn(|context| sender.poll_ready(context)).await.is_ok() {
                 let chunk = parts.read_chunk(CHUNK_BYTES_MAX).await?;
@@ -117,8 +119,8 @@ impl HostHandle {
             }
             Ok(())
         };
-        let fed: Result<(), Error> = feeding.await;
-        fed.and(imported.await)
+        let sent: Result<(), Error> = sending.await;
+        sent.and(imported.await)
     }
 }
 
@@ -180,9 +182,9 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
     }
 }
 
-fn invalid_export(why: impl std::fmt::Display) -> StorageError {
+fn invalid_export(reason: impl std::fmt::Display) -> StorageError {
     StorageError::Unusable {
         what: "the export".to_owned(),
-        detail: format!("{why}. Take another copy, or export again"),
+        detail: format!("{reason}. Take another copy, or export again"),
     }
 }

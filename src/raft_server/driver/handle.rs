@@ -7,10 +7,10 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::events::Events;
 use super::host::Host;
-use super::hosted::SharedMachine;
-use super::inlet::{CallSender, Pending};
 use super::mailbox::output_callback;
+use super::remote_calls::{CallSender, Pending};
 use super::server::Server;
+use super::shared_machine::SharedMachine;
 use crate::api::config::GroupConfig;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
@@ -42,7 +42,7 @@ pub struct Handle<M> {
 impl Host {
     /// Returns a handle for other threads.
     pub fn handle(&self) -> HostHandle {
-        HostHandle { node: self.node(), call_sender: self.0.remote.clone() }
+        HostHandle { node: self.node(), call_sender: self.0.call_sender.clone() }
     }
 }
 
@@ -60,7 +60,7 @@ impl HostHandle {
         self.node
     }
 
-    /// See [`Host::start`]. `make_empty` runs on the host's thread.
+    /// Starts a group's server. See [`Host::start`]. `make_empty` runs on the host's thread.
     pub fn start<M: StateMachine>(
         &self,
         config: GroupConfig,
@@ -93,17 +93,17 @@ impl HostHandle {
         })
     }
 
-    /// See [`Host::delete`].
+    /// Deletes this host's data of a stopped group. See [`Host::delete`].
     pub fn delete(&self, group: GroupId) -> Pending<()> {
         self.request(move |done| Request::Delete { group, keeps_tombstone: true, done })
     }
 
-    /// See [`Host::forget`].
+    /// Deletes a stopped group's data, including its tombstone. See [`Host::forget`].
     pub fn forget(&self, group: GroupId) -> Pending<()> {
         self.request(move |done| Request::Delete { group, keeps_tombstone: false, done })
     }
 
-    /// See [`Host::salvage`]. `query` gets the state, on the host's thread.
+    /// Rebuilds a group's state from storage. See [`Host::salvage`]. `query` gets the state, on the host's thread.
     pub fn salvage<M: StateMachine, R: Send + 'static>(
         &self,
         group: GroupId,
@@ -119,7 +119,7 @@ impl HostHandle {
         })
     }
 
-    /// See [`Host::stop`].
+    /// Stops the host and all its servers. See [`Host::stop`].
     pub fn stop(&self) -> Pending<()> {
         self.request(Request::Stop)
     }
@@ -146,7 +146,7 @@ impl<M: Replicated> Handle<M> {
         &self.host
     }
 
-    /// See [`Server::submit`].
+    /// Replicates a command and returns its output. See [`Server::submit`].
     pub fn submit(&self, command: impl Into<Vec<u8>>) -> Pending<M::Output>
     where
         M::Output: Send,
@@ -169,7 +169,7 @@ impl<M: Replicated> Handle<M> {
         })
     }
 
-    /// See [`Server::enqueue`].
+    /// Replicates a command without waiting for its output. See [`Server::enqueue`].
     pub fn enqueue(&self, command: impl Into<Vec<u8>>) -> Pending<()> {
         let command = command.into();
         self.with_server(move |server, done| match server {
@@ -178,7 +178,7 @@ impl<M: Replicated> Handle<M> {
         })
     }
 
-    /// See [`Server::read`]. `query` runs on the host's thread, so keep it short.
+    /// Reads linearizably. See [`Server::read`]. `query` runs on the host's thread, so keep it short.
     pub fn read<R: Send + 'static>(
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
@@ -195,12 +195,12 @@ impl<M: Replicated> Handle<M> {
         })
     }
 
-    /// See [`Server::read_barrier`].
+    /// Waits until this member has applied all acknowledged commands. See [`Server::read_barrier`].
     pub fn read_barrier(&self) -> Pending<()> {
         self.call(Call::ReadBarrier)
     }
 
-    /// See [`Server::read_stale`]. `query` runs on the host's thread, so keep it short.
+    /// Reads the local state. See [`Server::read_stale`]. `query` runs on the host's thread, so keep it short.
     pub fn read_stale<R: Send + 'static>(
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
@@ -210,76 +210,76 @@ impl<M: Replicated> Handle<M> {
         })
     }
 
-    /// See [`Server::ready`].
+    /// Waits until the group has a leader and this member has caught up. See [`Server::ready`].
     pub fn ready(&self) -> Pending<()> {
         self.call(Call::AwaitReady)
     }
 
-    /// See [`Server::change_members`].
+    /// Replaces the group's members. See [`Server::change_members`].
     pub fn change_members(&self, members: Members) -> Pending<()> {
         self.request_change(Change::SetMembers(members))
     }
 
-    /// See [`Server::change_members_from`].
+    /// Replaces the members only if they are the `expected` ones. See [`Server::change_members_from`].
     pub fn change_members_from(&self, expected: Members, members: Members) -> Pending<()> {
         self.call(|done| {
             Call::Reconfigure(Change::SetMembers(members).into(), Some(Box::new(expected)), done)
         })
     }
 
-    /// See [`Server::add_voter`].
+    /// Adds a voter, or promotes a learner. See [`Server::add_voter`].
     pub fn add_voter(&self, node: NodeId, address: impl Into<Address>) -> Pending<()> {
         self.request_change(Change::AddVoter(node, address.into()))
     }
 
-    /// See [`Server::add_learner`].
+    /// Adds a learner, or demotes a voter. See [`Server::add_learner`].
     pub fn add_learner(&self, node: NodeId, address: impl Into<Address>) -> Pending<()> {
         self.request_change(Change::AddLearner(node, address.into()))
     }
 
-    /// See [`Server::remove_member`].
+    /// Removes a voter or a learner. See [`Server::remove_member`].
     pub fn remove_member(&self, node: NodeId) -> Pending<()> {
         self.request_change(Change::Remove(node))
     }
 
-    /// See [`Server::transfer_leadership`].
+    /// Makes a voter the leader. See [`Server::transfer_leadership`].
     pub fn transfer_leadership(&self, to: NodeId) -> Pending<()> {
         self.transfer_lane(0, to)
     }
 
-    /// See [`Server::transfer_lane`].
+    /// Makes a voter the leader of one lane (Raft log). See [`Server::transfer_lane`].
     pub fn transfer_lane(&self, lane: u16, to: NodeId) -> Pending<()> {
         self.request_change(Change::SetLeader(lane, to))
     }
 
-    /// See [`Server::snapshot`].
+    /// Takes a snapshot and compacts the log. See [`Server::snapshot`].
     pub fn snapshot(&self) -> Pending<()> {
         self.call(Call::Snapshot)
     }
 
-    /// See [`Server::status`].
+    /// Returns this member's view of the group. See [`Server::status`].
     pub fn status(&self) -> Pending<Status> {
         self.call(Call::Status)
     }
 
-    /// See [`Server::metrics`].
+    /// Returns this member's metrics. See [`Server::metrics`].
     pub fn metrics(&self) -> Pending<Metrics> {
         self.call(Call::Metrics)
     }
 
-    /// See [`Server::events`].
+    /// Subscribes to leader, membership and phase changes. See [`Server::events`].
     pub fn events(&self) -> Events {
         let (sender, events) = Events::new();
         drop(self.call::<()>(|_| Call::Subscribe(sender)));
         events
     }
 
-    /// See [`Server::stop`].
+    /// Stops this server, which stays a member. See [`Server::stop`].
     pub fn stop(&self) -> Pending<()> {
         self.call(Call::Stop)
     }
 
-    /// See [`Server::stopped`].
+    /// Waits until the server has stopped. See [`Server::stopped`].
     pub fn stopped(&self) -> Pending<()> {
         self.call(Call::AwaitStop)
     }
@@ -300,11 +300,11 @@ impl<M: Replicated> Handle<M> {
 
     fn with_server<T: Send + 'static>(
         &self,
-        errand: impl FnOnce(Result<Server<M>, Reason>, Callback<T>) + Send + 'static,
+        call: impl FnOnce(Result<Server<M>, Reason>, Callback<T>) + Send + 'static,
     ) -> Pending<T> {
         let (group, number) = (self.group, self.generation);
         self.host.call_sender.run_on_host(move |host, done| {
-            errand(host.and_then(|it| it.find_server(group, number)), done);
+            call(host.and_then(|it| it.find_server(group, number)), done);
         })
     }
 }

@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::hosted::SharedMachine;
-use super::inlet::CallSender;
 use super::mailbox::{Mailbox, start_call};
+use super::remote_calls::CallSender;
+use super::shared_machine::SharedMachine;
 use crate::api::error::{Error, Reason};
 use crate::api::machine::StateMachine;
 use crate::protocol::calls::{Callback, Request};
@@ -25,22 +25,22 @@ pub struct Host(pub(super) Rc<HostState>);
 pub(super) struct HostState {
     node: NodeId,
     mailbox: Mailbox,
-    pub remote: CallSender<Host>,
+    pub call_sender: CallSender<Host>,
     /// The newest server of each group, for looking up the target of a cross-thread call.
     pub servers: RefCell<BTreeMap<GroupId, ServerEntry>>,
 }
 
 pub(super) struct ServerEntry {
     /// Incremented each time the group starts on this host, so that an old handle never reaches a newer server.
-    pub number: u64,
+    pub generation: u64,
     /// The type-erased `Server`, or the reason why it has stopped.
     pub server: Result<Box<dyn Any>, Reason>,
 }
 
 impl Host {
-    pub(super) fn with_call_sender(node: NodeId, remote: CallSender<Self>) -> Self {
+    pub(super) fn with_call_sender(node: NodeId, call_sender: CallSender<Self>) -> Self {
         let (mailbox, servers) = Default::default();
-        Self(Rc::new(HostState { node, mailbox, remote, servers }))
+        Self(Rc::new(HostState { node, mailbox, call_sender, servers }))
     }
 
     /// The host's ID.
@@ -106,10 +106,10 @@ impl Host {
         make_empty: impl Fn() -> M + 'static,
         done: Callback<M>,
     ) {
-        let (stand_in, SharedMachine { state, machine }) =
+        let (placeholder, SharedMachine { state, machine }) =
             (make_empty(), SharedMachine::from_memory_machine(make_empty));
         let salvaged =
-            move |result: Result<(), Error>| done(result.map(|()| state.replace(stand_in)));
+            move |result: Result<(), Error>| done(result.map(|()| state.replace(placeholder)));
         self.mailbox().push(Request::Salvage(group, machine, Box::new(salvaged)));
     }
 

@@ -7,19 +7,19 @@ use futures_channel::mpsc;
 use futures_lite::StreamExt;
 use sunstar_base::{GroupId, Index, Term};
 
-use super::records::Pacer;
+use super::records::JobPacer;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::{Error, Reason};
 use crate::parts::{SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog};
 use crate::protocol::calls::ExportRequest;
-use crate::protocol::image::{BodyKind, SnapshotHeader, StoredSnapshot};
 use crate::protocol::jobs::{CancelToken, Job, JobResult, LoadedGroup, Pipe};
 use crate::protocol::machine::{Machine, RecordSink, RecordSource};
+use crate::protocol::snapshot::{BodyKind, SnapshotHeader, StoredSnapshot};
 
 /// Runs one background job of one group.
 pub(super) struct JobWorker<'a, S> {
     pub storage: &'a S,
-    pub pacer: &'a Pacer<'a>,
+    pub pacer: &'a JobPacer<'a>,
     pub group: GroupId,
 }
 
@@ -85,7 +85,7 @@ impl<S: Storage> JobWorker<'_, S> {
         if header.contents == BodyKind::Tombstone {
             return Ok(Some((StoredSnapshot { header, bytes }, logs)));
         }
-        for log in header.charter.log_ids(group) {
+        for log in header.founding.log_ids(group) {
             let stored_log = storage.read_log(log).await?;
             logs.push(stored_log.ok_or_else(|| damage_error("log", log, "it is missing"))?);
         }
@@ -185,18 +185,18 @@ impl<S: Storage> JobWorker<'_, S> {
 
     async fn export(
         &self,
-        ExportRequest { mut parts, done, .. }: ExportRequest,
+        ExportRequest { mut chunk_sender, done, .. }: ExportRequest,
         front: Vec<Vec<u8>>,
         source: Box<dyn RecordSource>,
         wanted: CancelToken,
     ) -> JobResult {
         let mut put = async |part| {
-            let has_room = poll_fn(|context| {
+            let has_capacity = poll_fn(|context| {
                 wanted.check_cancelled()?;
-                parts.poll_ready(context).map_err(|_| Reason::Stopped)
+                chunk_sender.poll_ready(context).map_err(|_| Reason::Stopped)
             });
-            has_room.await?;
-            parts.start_send(part).or(Err(Reason::Stopped))
+            has_capacity.await?;
+            chunk_sender.start_send(part).or(Err(Reason::Stopped))
         };
         let exporting = async {
             self.pacer.pack_records(front, source, &mut put).await?;
@@ -249,7 +249,7 @@ fn needs_restore(header: &SnapshotHeader, stored: Option<u64>) -> Result<bool, R
             "the group's state is in a machine on disk: use start_on_disk".to_owned(),
         )),
         None => Ok(true),
-        // The snapshot has records (it is imported or from an in-memory machine): restore it, even again after a crash.
+        // Imported and in-memory snapshots contain records, so restore them, even if that was done before a crash.
         Some(count) if has_records && [0, header.commands].contains(&count) => Ok(true),
         Some(count) if !has_records && count >= header.commands => Ok(false),
         Some(count) => Err(Reason::Machine(format!(

@@ -9,12 +9,12 @@ use std::task::{Context, Poll, Waker};
 
 use crate::api::config::COMMAND_BYTES_MAX;
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::{Callback, Request, Requests};
+use crate::protocol::calls::{Callback, Request, RequestBatch};
 use crate::protocol::output::{OutputSender, OutputSlot};
 
 #[derive(Default)]
 pub(super) struct Mailbox {
-    requests: RefCell<Requests>,
+    requests: RefCell<RequestBatch>,
     /// Wakes the host's future. `None` if the host is about to take the requests anyway.
     waker: Cell<Option<Waker>>,
     stop_reason: OnceCell<Reason>,
@@ -49,7 +49,7 @@ impl Mailbox {
     }
 
     /// Takes the queued requests by swapping them with the empty `requests`, and registers `waker`.
-    pub(super) fn take(&self, waker: &Waker, requests: &mut Requests) {
+    pub(super) fn take(&self, waker: &Waker, requests: &mut RequestBatch) {
         self.waker.set(Some(waker.clone()));
         std::mem::swap(&mut *self.requests.borrow_mut(), requests);
     }
@@ -65,7 +65,7 @@ impl Mailbox {
 /// Holds a response until its caller polls it.
 struct ReplyCell<T> {
     /// The response. Its error is boxed, because small cells are much quicker to allocate.
-    answer: Cell<Option<Result<T, Box<Error>>>>,
+    result: Cell<Option<Result<T, Box<Error>>>>,
     waker: Cell<Option<Waker>>,
 }
 
@@ -77,11 +77,11 @@ pub(super) struct ReplyFuture<T>(Rc<ReplyCell<T>>);
 
 impl<T> ReplyCell<T> {
     fn new() -> Rc<Self> {
-        Rc::new(Self { answer: Cell::new(None), waker: Cell::new(None) })
+        Rc::new(Self { result: Cell::new(None), waker: Cell::new(None) })
     }
 
     fn set(&self, answer: Result<T, Error>) {
-        self.answer.set(Some(answer.map_err(Box::new)));
+        self.result.set(Some(answer.map_err(Box::new)));
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
@@ -121,7 +121,7 @@ impl<T> Future for ReplyFuture<T> {
     type Output = Result<T, Error>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(answer) = self.0.answer.take() else {
+        let Some(answer) = self.0.result.take() else {
             self.0.waker.set(Some(context.waker().clone()));
             return Poll::Pending;
         };
@@ -132,13 +132,13 @@ impl<T> Future for ReplyFuture<T> {
 /// Invokes `call` at once with a completion callback, and returns a future for the result.
 pub(super) fn start_call<T: 'static>(call: impl FnOnce(Callback<T>)) -> ReplyFuture<T> {
     let slot = ReplyCell::new();
-    let mut answerer = ReplySender(Some(slot.clone()));
-    call(Box::new(move |result| answerer.fill(|| result)));
+    let mut sender = ReplySender(Some(slot.clone()));
+    call(Box::new(move |result| sender.send_with(|| result)));
     ReplyFuture(slot)
 }
 
 impl<T> ReplySender<T> {
-    fn fill(&mut self, answer: impl FnOnce() -> Result<T, Error>) {
+    fn send_with(&mut self, answer: impl FnOnce() -> Result<T, Error>) {
         if let Some(slot) = self.0.take() {
             slot.set(answer());
         }
@@ -148,6 +148,6 @@ impl<T> ReplySender<T> {
 /// Fails an unanswered request when the host's future is dropped or panics.
 impl<T> Drop for ReplySender<T> {
     fn drop(&mut self) {
-        self.fill(|| Err(Error::Unknown(Reason::Stopped)));
+        self.send_with(|| Err(Error::Unknown(Reason::Stopped)));
     }
 }

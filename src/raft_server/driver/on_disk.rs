@@ -9,7 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use super::hosted::SharedMachine;
+use super::shared_machine::SharedMachine;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk, RecordReader, RecordWriter, SnapshotId};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::{BoxError, MemberChange, Position};
@@ -44,7 +44,7 @@ struct DiskAdapter<D> {
 /// A record source that waits for the machine's sync, and then ends without records.
 struct SyncOnlySource(MachineFuture<()>);
 
-/// A snapshot, with its reader or writer.
+/// An on-disk state machine's snapshot that is being read or written through `T`.
 struct OpenSnapshot<D, T> {
     adapter: Rc<DiskAdapter<D>>,
     id: SnapshotId,

@@ -7,21 +7,21 @@ use std::task::Poll;
 use sunstar_base::{Micros, Time};
 
 use crate::api::error::Reason;
-use crate::protocol::image::{RecordPacker, RecordUnpacker};
 use crate::protocol::machine::{MaybeAsync, RecordSink, RecordSource};
+use crate::protocol::snapshot::{RecordPacker, RecordUnpacker};
 
 /// Limits each job's time per event-loop turn, because slow snapshot records block the whole host.
-pub(super) struct Pacer<'a> {
+pub(super) struct JobPacer<'a> {
     clock: &'a dyn Fn() -> Time,
     time_slice: Micros,
     slice_ends_at: Cell<Time>,
     /// Whether a job has yielded until the next event-loop turn. A waker would resume the job before the host's I/O.
-    pub has_paused: Cell<bool>,
+    pub has_yielded: Cell<bool>,
 }
 
-impl<'a> Pacer<'a> {
+impl<'a> JobPacer<'a> {
     pub(super) fn new(clock: &'a dyn Fn() -> Time, time_slice: Micros) -> Self {
-        Self { clock, time_slice, slice_ends_at: Cell::default(), has_paused: Cell::new(false) }
+        Self { clock, time_slice, slice_ends_at: Cell::default(), has_yielded: Cell::new(false) }
     }
 
     pub(super) fn begin_slice(&self) {
@@ -35,7 +35,7 @@ impl<'a> Pacer<'a> {
             MaybeAsync::Pending(work) => work.await,
         };
         let mut is_over = (self.clock)() >= self.slice_ends_at.get();
-        self.has_paused.update(|before| before || is_over);
+        self.has_yielded.update(|before| before || is_over);
         poll_fn(|_| if std::mem::take(&mut is_over) { Poll::Pending } else { Poll::Ready(()) })
             .await;
         result
@@ -66,7 +66,7 @@ impl<'a> Pacer<'a> {
         packed
     }
 
-    /// Writes the records in the chunks from `get` to `sink`, finishes it at `commands` applied commands, and closes it.
+    /// Unpacks the chunks from `get` into `sink`, then finishes `sink` with the applied count `commands` and closes it.
     pub(super) async fn unpack_records(
         &self,
         mut get: impl AsyncFnMut() -> Result<Option<Vec<u8>>, Reason>,

@@ -11,14 +11,14 @@ use std::task::{Context, Poll};
 use sunstar_base::{GroupId, Time};
 
 use super::host::Host;
-use super::inlet::CallReceiver;
 use super::jobs::JobWorker;
-use super::records::Pacer;
+use super::records::JobPacer;
+use super::remote_calls::CallReceiver;
 use crate::api::config::HostConfig;
 use crate::api::error::{Error, Reason};
 use crate::parts::{Clock, FailureDetector, Parts, Storage, StorageError, Transport};
 use crate::protocol::Protocol;
-use crate::protocol::calls::{Requests, stop_result};
+use crate::protocol::calls::{RequestBatch, stop_result};
 use crate::protocol::deadline::NEVER;
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::panics::panic_reason;
@@ -46,8 +46,8 @@ impl Host {
         config.check()?;
         let (remote, remote_calls) = CallReceiver::new();
         let host = Self::with_call_sender(config.node, remote);
-        let attendant = CloseGuard { host: host.clone(), remote_calls };
-        Ok((host, run_event_loop(config, parts, attendant)))
+        let guard = CloseGuard { host: host.clone(), remote_calls };
+        Ok((host, run_event_loop(config, parts, guard)))
     }
 }
 
@@ -73,14 +73,14 @@ impl Drop for CloseGuard {
 async fn run_event_loop<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     config: HostConfig,
     parts: Parts<S, T, D, C>,
-    mut attendant: CloseGuard,
+    mut guard: CloseGuard,
 ) -> Result<(), Error> {
     let Parts { storage, mut transport, detector, clock } = parts;
     let node = config.node;
     let clock = Rc::new(clock);
     let stopwatch = Box::new(stopwatch(clock.clone()));
     let now = || clock.now();
-    let pacer = Pacer::new(&now, (config.heartbeat_interval / TIME_SLICE_DIVISOR).into());
+    let pacer = JobPacer::new(&now, (config.heartbeat_interval / TIME_SLICE_DIVISOR).into());
     let mut protocol =
         Protocol::new(config, Box::new(detector), clock.seed(), stopwatch, T::check_address);
     let mut turns = EventLoop {
@@ -92,14 +92,14 @@ async fn run_event_loop<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
         jobs: Vec::new(),
         waiting_jobs: VecDeque::new(),
         timer: None,
-        requests: Requests::default(),
+        requests: RequestBatch::default(),
     };
     let turn = |context: &mut Context<'_>| {
         let polled =
-            catch_unwind(AssertUnwindSafe(|| turns.poll(context, &mut protocol, &mut attendant)));
+            catch_unwind(AssertUnwindSafe(|| turns.poll(context, &mut protocol, &mut guard)));
         polled.unwrap_or_else(|panic| {
             // Record the panic, or a later `stopped()` would report a clean stop.
-            attendant.close(&panic_reason(&*panic));
+            guard.close(&panic_reason(&*panic));
             resume_unwind(panic)
         })
     };
@@ -111,7 +111,7 @@ async fn run_event_loop<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     if !matches!(reason, Reason::Stopped) {
         tracing::error!(%node, "the host has stopped: {reason}");
     }
-    attendant.close(&reason);
+    guard.close(&reason);
     for done in protocol.abort(&reason) {
         done(stop_result(&reason));
     }
@@ -134,14 +134,14 @@ struct EventLoop<'a, S, T, C> {
     storage: &'a S,
     transport: &'a mut T,
     clock: &'a C,
-    pacer: &'a Pacer<'a>,
+    pacer: &'a JobPacer<'a>,
     pending_write: Option<Task<'a, Result<(), StorageError>>>,
     jobs: Vec<RunningJob<'a>>,
     waiting_jobs: VecDeque<(GroupId, Job)>,
     /// The armed timer. Replaced only for an earlier deadline, because a spurious wake-up is cheaper than rearming.
     timer: Option<(Time, Task<'a, ()>)>,
     /// A reusable buffer for requests. Empty between event-loop turns.
-    requests: Requests,
+    requests: RequestBatch,
 }
 
 struct RunningJob<'a> {
@@ -156,16 +156,16 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         &mut self,
         context: &mut Context<'_>,
         protocol: &mut Protocol,
-        attendant: &mut CloseGuard,
+        guard: &mut CloseGuard,
     ) -> Poll<Result<(), StorageError>> {
-        let mailbox = attendant.host.mailbox();
+        let mailbox = guard.host.mailbox();
         mailbox.suppress_wakeups();
-        let mut has_more = attendant.remote_calls.serve(context, &attendant.host);
+        let mut has_more = guard.remote_calls.serve(context, &guard.host);
         mailbox.take(context.waker(), &mut self.requests);
         // Read the clock after taking the requests, because lease reads are validated against this time.
         protocol.begin_turn(self.clock.now(), self.clock.wall());
         self.poll_storage(context, protocol)?;
-        if self.pacer.has_paused.get() {
+        if self.pacer.has_yielded.get() {
             // Reset the event-loop turn's start time, so that time spent on jobs does not reduce the time for commands.
             protocol.begin_turn(self.clock.now(), self.clock.wall());
         }
@@ -179,7 +179,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         if self.start_write_and_jobs(protocol) {
             has_more |= self.poll_storage(context, protocol)?;
         }
-        has_more |= self.pacer.has_paused.take();
+        has_more |= self.pacer.has_yielded.take();
         self.poll_timer(context, if has_more { Time(0) } else { protocol.deadline() });
         Poll::Pending
     }

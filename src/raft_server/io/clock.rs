@@ -20,7 +20,7 @@ const TIME_SLICE: Micros = Micros::from_millis(1);
 const SLICE_POLLS_MIN: u32 = 16;
 
 thread_local! {
-    /// How often this thread's executor has been seen to poll its I/O.
+    /// The number of I/O polls observed on this thread's executor.
     static IO_POLLS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -111,7 +111,7 @@ mod tests {
     use crate::IoBackend;
     use crate::io::tests::run_test;
 
-    /// Returns a task that needs glommio to poll its I/O.
+    /// Spawns a task that completes only after glommio has polled its I/O.
     async fn spawn_io_task() -> impl Future<Output = ()> {
         let (mut near, mut far) = UnixStream::pair().unwrap();
         let task = glommio::spawn_local(async move { near.read_exact(&mut [0]).await.unwrap() });

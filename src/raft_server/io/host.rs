@@ -8,7 +8,7 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 
 use super::clock::{SystemClock, run_time_sliced};
 use super::disk::DiskStorage;
-use super::refusal::os_error;
+use super::os_error::os_error;
 use super::runtime::{IoBackend, spawn};
 use super::tcp::TcpTransport;
 #[cfg(feature = "tls")]

@@ -3,7 +3,7 @@
 mod clock;
 mod disk;
 pub(crate) mod host;
-mod refusal;
+mod os_error;
 pub(crate) mod runtime;
 mod tcp;
 #[cfg(test)]

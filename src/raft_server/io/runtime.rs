@@ -14,7 +14,7 @@ use glommio::{LocalExecutorBuilder, Placement};
 use rustix::event::epoll::{self, CreateFlags};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::refusal::os_error;
+use super::os_error::os_error;
 use super::watchdog::Watchdog;
 use crate::api::error::Error;
 
@@ -53,8 +53,8 @@ impl IoBackend {
                     });
                     return Ok(executor.run(future));
                 }
-                Err(why) if self == Self::IoUring => return Err(os_error(why)),
-                Err(why) => tracing::warn!("running on epoll: {why}"),
+                Err(reason) if self == Self::IoUring => return Err(os_error(reason)),
+                Err(reason) => tracing::warn!("running on epoll: {reason}"),
             }
         }
         check_descriptors()?;

@@ -13,7 +13,7 @@ use super::timers::sleep;
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// A loopback port that the kernel gives to nobody else. It refuses connections, except while a host listens on it.
+/// A loopback port reserved for one test. It refuses connections unless a host is listening on it.
 pub(super) struct ReservedPort {
     pub address: SocketAddr,
     _socket: OwnedFd,

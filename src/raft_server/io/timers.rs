@@ -28,7 +28,7 @@ thread_local! {
     static QUEUE: RefCell<Weak<SleepQueue>> = const { RefCell::new(Weak::new()) };
 }
 
-/// A sleep that has begun. It may be polled any number of times, and dropped at any time.
+/// A running timer. It may be polled any number of times, and dropped at any time.
 pub(super) enum Sleep {
     Glommio(QueuedSleep),
     Epoll(Task<()>),

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use futures_channel::mpsc;
 use sunstar_base::GroupId;
 
-use super::export::Import;
+use super::export::ImportRequest;
 use super::machine::Machine;
 use super::output::OutputSender;
 use super::roster::Change;
@@ -23,19 +23,19 @@ pub(crate) type Callback<T> = Box<dyn FnOnce(Result<T, Error>)>;
 
 /// The requests of one event-loop turn.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct RequestBatch {
     pub list: Vec<Request>,
     /// The requests' commands, concatenated. Copying frees a caller's vector at once, so its next command reuses the
     /// memory.
     pub commands: Vec<u8>,
 }
 
-/// A call to a host.
+/// A caller's request to the host, or to one of the host's groups.
 pub(crate) enum Request {
     Call(GroupId, Call),
     Start(Box<StartRequest>, Callback<()>),
     Delete { group: GroupId, keeps_tombstone: bool, done: Callback<()> },
-    Import(Box<Import>, Callback<()>),
+    Import(Box<ImportRequest>, Callback<()>),
     Salvage(GroupId, Rc<dyn Machine>, Callback<()>),
     Stop(Callback<()>),
 }
@@ -44,19 +44,19 @@ pub(crate) struct StartRequest {
     pub config: GroupConfig,
     pub machine: Rc<dyn Machine>,
     /// Set when the server stops, so that its callers do not reach a later server of the same group.
-    pub ended: Rc<OnceCell<Reason>>,
+    pub stop_reason: Rc<OnceCell<Reason>>,
 }
 
-/// A call to one server.
+/// A caller's request to one group's server.
 pub(crate) enum Call {
-    /// A command in [`Requests::commands`], answered with its output.
+    /// A command in [`RequestBatch::commands`], answered with its output.
     Submit(Range<usize>, OutputSender),
     /// A command, answered once its place in the order is certain.
     Enqueue(Range<usize>, Callback<()>),
     ReadBarrier(Callback<()>),
     /// Waits like a read barrier, but without a timeout.
     AwaitReady(Callback<()>),
-    /// A membership or leader change, and the current members that it requires, if any.
+    /// A membership or leader change, optionally conditional on the expected current members.
     Reconfigure(Box<Change>, Option<Box<Members>>, Callback<()>),
     Export(ExportRequest),
     Metrics(Callback<Metrics>),
@@ -70,8 +70,8 @@ pub(crate) enum Call {
 
 pub(crate) struct ExportRequest {
     /// Whether the export includes logged commands that are not applied yet.
-    pub has_log: bool,
-    pub parts: mpsc::Sender<Vec<u8>>,
+    pub includes_unapplied: bool,
+    pub chunk_sender: mpsc::Sender<Vec<u8>>,
     pub done: Callback<()>,
 }
 

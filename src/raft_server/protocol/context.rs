@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
-use super::jobs::{Job, Transfers};
+use super::jobs::{ActiveTransfers, Job};
 use super::journal::Journal;
 use super::outbox::Outbox;
 use super::peers::Peers;
@@ -34,14 +34,14 @@ pub(crate) struct Context {
     pub turn: u64,
     /// The monotonic time at the start of this event-loop turn.
     pub now: Time,
-    pub wall: WallTime,
+    pub wall_time: WallTime,
     pub random: fastrand::Rng,
     pub peers: Peers,
     pub outbox: Outbox,
     pub journal: Journal,
     /// Jobs that the driver has not taken yet.
     pub jobs: Vec<(GroupId, Job)>,
-    pub transfers: Transfers,
+    pub transfers: ActiveTransfers,
     pub group_count: usize,
     /// Why the last join request was vetoed. No caller receives that error, so it is logged at the next join request.
     pub vetoed_joiner: Rc<Cell<Option<String>>>,
@@ -69,12 +69,12 @@ impl Context {
             request_timeout: config.request_timeout.into(),
             turn: 0,
             now: Time(0),
-            wall: WallTime(0),
+            wall_time: WallTime(0),
             peers: Peers::new(&config, detector),
             outbox: Outbox::new(&config, random.u64(..)),
             journal: Journal::default(),
             jobs: Vec::new(),
-            transfers: Transfers::default(),
+            transfers: ActiveTransfers::default(),
             group_count: 0,
             vetoed_joiner: Rc::default(),
             next_warning_at: Time(0),
@@ -98,7 +98,7 @@ impl Context {
 
     pub(super) fn metrics(&self) -> HostMetrics {
         HostMetrics {
-            log_writes: self.journal.writes,
+            log_writes: self.journal.write_count,
             log_write_time: self.journal.write_time.into(),
             sent_bytes: self.sent_bytes,
             received_bytes: self.received_bytes,
@@ -125,10 +125,10 @@ impl Context {
     }
 
     /// Logs a rate-limited warning about another host's input, which a misconfigured host repeats many times a second.
-    pub(super) fn warn_throttled(&mut self, what: fmt::Arguments<'_>) {
+    pub(super) fn warn_throttled(&mut self, message: fmt::Arguments<'_>) {
         if self.now >= self.next_warning_at {
             self.next_warning_at = self.now + WARNING_INTERVAL;
-            tracing::warn!(node = %self.config.node, "{what}");
+            tracing::warn!(node = %self.config.node, "{message}");
         }
     }
 }

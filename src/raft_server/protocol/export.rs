@@ -1,4 +1,4 @@
-//! An export as a sequence of parts: a head, entries, the chunks of the state, and an empty part. Format:
+//! Encodes a group's exported state: a header, log entries, the state's chunks, and an empty terminator. Format:
 //! `schema/raft-server.md`.
 
 use futures_channel::mpsc;
@@ -14,11 +14,11 @@ pub(crate) struct ExportPreamble {
     pub commands: u64,
     pub time: WallTime,
     /// The timestamps and payloads of logged entries that are not yet applied to the exported state.
-    pub entries: Vec<(WallTime, Vec<u8>)>,
+    pub unapplied: Vec<(WallTime, Vec<u8>)>,
 }
 
-/// An export that is to become a new group.
-pub(crate) struct Import {
+/// A request to create a new group from exported state.
+pub(crate) struct ImportRequest {
     pub group: GroupId,
     pub founding: InitialConfig,
     pub preamble: ExportPreamble,
@@ -31,9 +31,9 @@ impl ExportPreamble {
         let mut head = Vec::new();
         head.put_u64(self.commands);
         head.put_u64(self.time.0);
-        head.put_u32(length_u32(self.entries.len()));
+        head.put_u32(length_u32(self.unapplied.len()));
         let entries = self
-            .entries
+            .unapplied
             .into_iter()
             .map(|(time, payload)| [&time.0.to_le_bytes(), &payload[..]].concat());
         std::iter::once(head).chain(entries).collect()
@@ -43,7 +43,7 @@ impl ExportPreamble {
     pub(crate) fn decode_header(part: &[u8]) -> Result<(Self, u32), Malformed> {
         let mut reader = Reader(part);
         Ok((
-            Self { commands: reader.u64()?, time: WallTime(reader.u64()?), entries: Vec::new() },
+            Self { commands: reader.u64()?, time: WallTime(reader.u64()?), unapplied: Vec::new() },
             reader.u32()?,
         ))
     }
@@ -54,7 +54,7 @@ impl ExportPreamble {
         let Payload::Commands(_) = Payload::decode(reader.0)? else {
             return Err(Malformed::Invalid("kind of entry"));
         };
-        self.entries.push((time, reader.0.to_vec()));
+        self.unapplied.push((time, reader.0.to_vec()));
         Ok(())
     }
 }

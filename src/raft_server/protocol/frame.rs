@@ -13,17 +13,17 @@ use crate::api::members::Members;
 /// The messages that one host sends to another in one event-loop turn.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
-    pub sender: Sender<'a>,
+    pub sender: SenderInfo<'a>,
     /// The destination node, or `None` if the sender knows only its address.
     pub to: Option<NodeId>,
-    pub notes: Vec<(GroupId, HostMsg<'a>)>,
+    pub messages: Vec<(GroupId, HostMsg<'a>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sender<'a> {
+pub(crate) struct SenderInfo<'a> {
     pub node: NodeId,
     /// A random id that changes whenever the host restarts.
-    pub life: u64,
+    pub boot_id: u64,
     pub address: &'a str,
 }
 
@@ -53,8 +53,8 @@ pub(crate) enum HostMsg<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PingInfo {
     /// The ping's sequence number, which its pong echoes (see `link`).
-    pub mark: u64,
-    pub date: WallTime,
+    pub sequence: u64,
+    pub wall_time: WallTime,
     pub health: HostHealth,
 }
 
@@ -65,13 +65,13 @@ pub(crate) struct HostHealth {
     /// Whether a write of the host's log has stalled recently.
     pub is_slow: bool,
     /// The peers that do not respond to the host.
-    pub missed: Vec<NodeId>,
+    pub unreachable: Vec<NodeId>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fragment<'a> {
     /// The sender's number for the whole message.
-    pub note: u64,
+    pub message_id: u64,
     pub length: usize,
     pub offset: usize,
     pub bytes: &'a [u8],
@@ -80,12 +80,12 @@ pub(crate) struct Fragment<'a> {
 /// A member's view of its group, sent in response to discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupInfo {
-    pub charter: FoundingRecord,
+    pub founding: FoundingRecord,
     pub roster: Roster,
     /// Whether the group may have held an election.
-    pub has_begun: bool,
+    pub may_have_voted: bool,
     /// Whether every lane has the requested voters, and a leader that the sender follows.
-    pub is_complete: bool,
+    pub has_converged: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -164,10 +164,10 @@ const KIND_CHANGE_DENIED: u8 = 14;
 const KIND_FETCH_PROGRESS: u8 = 15;
 
 impl<'a> Frame<'a> {
-    pub(crate) fn encode_head(sender: &Sender<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
+    pub(crate) fn encode_head(sender: &SenderInfo<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
         out.push(VERSION);
         out.put_u64(sender.node.0);
-        out.put_u64(sender.life);
+        out.put_u64(sender.boot_id);
         out.put_bytes(sender.address.as_bytes());
         out.put_u64(to.map_or(0, |to| to.0));
     }
@@ -175,24 +175,24 @@ impl<'a> Frame<'a> {
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(bytes);
         reader.check_version()?;
-        let sender = Sender {
+        let sender = SenderInfo {
             node: reader.read_node()?,
-            life: reader.u64()?,
+            boot_id: reader.u64()?,
             address: reader.read_address()?,
         };
         let to = Some(NodeId(reader.u64()?)).filter(|to| to.0 != 0);
-        Ok(Self { sender, to, notes: Self::decode_messages(reader.0)? })
+        Ok(Self { sender, to, messages: Self::decode_messages(reader.0)? })
     }
 
     pub(crate) fn decode_messages(
         bytes: &'a [u8],
     ) -> Result<Vec<(GroupId, HostMsg<'a>)>, Malformed> {
-        let (mut reader, mut notes) = (Reader(bytes), Vec::new());
+        let (mut reader, mut messages) = (Reader(bytes), Vec::new());
         while !reader.is_empty() {
             let (kind, group, body) = (reader.u8()?, GroupId(reader.u32()?), reader.read_bytes()?);
-            notes.extend(HostMsg::decode(kind, Reader(body))?.map(|note| (group, note)));
+            messages.extend(HostMsg::decode(kind, Reader(body))?.map(|message| (group, message)));
         }
-        Ok(notes)
+        Ok(messages)
     }
 }
 
@@ -202,9 +202,9 @@ impl<'a> HostMsg<'a> {
         out.put_u32(group.0);
         out.put_nested(|out| match self {
             Self::Ping(None) | Self::Pong(None) | Self::NotRunning | Self::Uninitialized(None) => {}
-            Self::Ping(Some(pulse)) | Self::Pong(Some(pulse)) => pulse.encode(out),
+            Self::Ping(Some(info)) | Self::Pong(Some(info)) => info.encode(out),
             Self::Fragment(piece) => {
-                out.put_u64(piece.note);
+                out.put_u64(piece.message_id);
                 out.put_u32(length_u32(piece.length));
                 out.put_u32(length_u32(piece.offset));
                 out.extend_from_slice(piece.bytes);
@@ -212,9 +212,9 @@ impl<'a> HostMsg<'a> {
             Self::Discover { join } => out.push((*join).into()),
             Self::Uninitialized(Some(founding)) => encode_founding(founding, out),
             Self::GroupInfo(description) => {
-                description.charter.encode(out);
+                description.founding.encode(out);
                 description.roster.encode(out);
-                out.extend([description.has_begun, description.is_complete].map(u8::from));
+                out.extend([description.may_have_voted, description.has_converged].map(u8::from));
             }
             Self::Group { identity, body } => {
                 out.put_u64(*identity);
@@ -249,7 +249,7 @@ impl<'a> HostMsg<'a> {
             KIND_PING => Self::Ping(PingInfo::decode(body)?),
             KIND_PONG => Self::Pong(PingInfo::decode(body)?),
             KIND_FRAGMENT => Self::Fragment(Fragment {
-                note: body.u64()?,
+                message_id: body.u64()?,
                 length: body.u32()? as usize,
                 offset: body.u32()? as usize,
                 bytes: body.0,
@@ -258,10 +258,10 @@ impl<'a> HostMsg<'a> {
             KIND_UNINITIALIZED if body.is_empty() => Self::Uninitialized(None),
             KIND_UNINITIALIZED => Self::Uninitialized(Some(decode_founding(&mut body)?)),
             KIND_GROUP_INFO => Self::GroupInfo(Box::new(GroupInfo {
-                charter: FoundingRecord::decode(&mut body)?,
+                founding: FoundingRecord::decode(&mut body)?,
                 roster: Roster::decode(&mut body)?,
-                has_begun: body.read_bool()?,
-                is_complete: body.read_bool()?,
+                may_have_voted: body.read_bool()?,
+                has_converged: body.read_bool()?,
             })),
             KIND_NOT_RUNNING => Self::NotRunning,
             KIND_RAFT..=KIND_CHUNK | KIND_CHUNK_PENDING..=KIND_FETCH_PROGRESS => {
@@ -274,12 +274,12 @@ impl<'a> HostMsg<'a> {
 
 impl PingInfo {
     fn encode(&self, out: &mut Vec<u8>) {
-        let HostHealth { is_full, is_slow, missed } = &self.health;
-        out.put_u64(self.mark);
-        out.put_u64(self.date.0);
+        let HostHealth { is_full, is_slow, unreachable } = &self.health;
+        out.put_u64(self.sequence);
+        out.put_u64(self.wall_time.0);
         out.extend([*is_full, *is_slow].map(u8::from));
-        out.put_u32(length_u32(missed.len()));
-        for node in missed {
+        out.put_u32(length_u32(unreachable.len()));
+        for node in unreachable {
             out.put_u64(node.0);
         }
     }
@@ -288,10 +288,10 @@ impl PingInfo {
         if body.is_empty() {
             return Ok(None);
         }
-        let (mark, date) = (body.u64()?, WallTime(body.u64()?));
+        let (sequence, wall_time) = (body.u64()?, WallTime(body.u64()?));
         let (is_full, is_slow) = (body.read_bool()?, body.read_bool()?);
-        let missed = (0..body.u32()?).map(|_| body.read_node()).collect::<Result<_, _>>()?;
-        Ok(Some(Self { mark, date, health: HostHealth { is_full, is_slow, missed } }))
+        let unreachable = (0..body.u32()?).map(|_| body.read_node()).collect::<Result<_, _>>()?;
+        Ok(Some(Self { sequence, wall_time, health: HostHealth { is_full, is_slow, unreachable } }))
     }
 }
 
@@ -317,7 +317,7 @@ impl<'a> GroupMsg<'a> {
                 out.put_u64(*sequence);
             }
             Self::Denied { proposal, denial } => {
-                out.put_u64(proposal.origin);
+                out.put_u64(proposal.proposer_id);
                 out.put_u64(proposal.attempt);
                 out.push(matches!(denial, ChangeDenial::Veto(_)).into());
                 match denial {
@@ -352,7 +352,7 @@ impl<'a> GroupMsg<'a> {
                 Self::FetchChunk { transfer_id: body.u64()?, sequence: body.u64()? }
             }
             KIND_CHANGE_DENIED => Self::Denied {
-                proposal: ProposalId { origin: body.u64()?, attempt: body.u64()? },
+                proposal: ProposalId { proposer_id: body.u64()?, attempt: body.u64()? },
                 denial: if body.read_bool()? {
                     ChangeDenial::Veto(String::from_utf8_lossy(body.read_bytes()?).into())
                 } else {

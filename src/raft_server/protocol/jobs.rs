@@ -10,8 +10,8 @@ use sunstar_base::GroupId;
 use sunstar_raft::{EntriesRequest, Entry};
 
 use super::calls::ExportRequest;
-use super::image::{SnapshotHeader, StoredSnapshot};
 use super::machine::{Machine, RecordSink, RecordSource};
+use super::snapshot::{SnapshotHeader, StoredSnapshot};
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::parts::{Spill, StoredLog};
@@ -42,7 +42,7 @@ pub(crate) enum Job {
     ReadSpill(usize, EntriesRequest, Rc<dyn Spill>),
 }
 
-/// A group's snapshot and its logs. A tombstone comes without logs.
+/// A group's stored snapshot and logs. There are no logs if the snapshot is a deleted group's tombstone.
 pub(crate) type LoadedGroup = (StoredSnapshot, Vec<StoredLog>);
 
 pub(crate) enum JobResult {
@@ -70,12 +70,12 @@ impl CancelToken {
 
 /// The running snapshot transfers of a host, as one group ID per sending or receiving job.
 #[derive(Default)]
-pub(super) struct Transfers {
+pub(super) struct ActiveTransfers {
     pub sending: Vec<GroupId>,
     pub receiving: Vec<GroupId>,
 }
 
-impl Transfers {
+impl ActiveTransfers {
     pub(super) fn may_send(&self) -> bool {
         self.sending.len() < TRANSFERS_MAX
     }

@@ -45,7 +45,7 @@ pub(super) struct Journal {
     /// The bytes logged since the disk became full. `None` while it is not full.
     reserve_bytes_used: Option<usize>,
     /// The number of completed writes.
-    pub writes: u64,
+    pub write_count: u64,
     pub write_time: Micros,
 }
 
@@ -72,13 +72,13 @@ impl Journal {
     }
 
     /// Queues an action for when all records staged so far are durable. [`Self::take_ready`] returns actions in order.
-    pub(super) fn when_durable(&mut self, group: GroupId, sequel: AfterWrite) {
+    pub(super) fn when_durable(&mut self, group: GroupId, action: AfterWrite) {
         if !self.staged_records.is_empty() {
-            self.staged_actions.push((group, sequel));
+            self.staged_actions.push((group, action));
         } else if let Some(after_write) = &mut self.in_flight_actions {
-            after_write.push((group, sequel));
+            after_write.push((group, action));
         } else {
-            self.ready_actions.push_back((group, sequel));
+            self.ready_actions.push_back((group, action));
         }
     }
 
@@ -94,7 +94,7 @@ impl Journal {
 
     pub(super) fn write_completed(&mut self, now: Time) {
         self.is_stalled = false;
-        self.writes += 1;
+        self.write_count += 1;
         self.write_time.0 += now.since(self.write_started_at).0;
         self.ready_actions.extend(self.in_flight_actions.take().expect("a write was in flight"));
     }

@@ -44,7 +44,7 @@ pub(super) enum DedupKey {
 pub(super) struct QueuedMessage {
     pub number: u64,
     pub queue: QueueId,
-    pub subject: Option<DedupKey>,
+    pub dedup_key: Option<DedupKey>,
     pub bytes: Vec<u8>,
 }
 
@@ -100,7 +100,7 @@ impl Link {
     pub(super) fn is_in_flight(&self, now: Time, subject: DedupKey) -> bool {
         self.recent_messages
             .get(&subject)
-            .is_some_and(|(parcel, until)| parcel.strong_count() > 0 || now < *until)
+            .is_some_and(|(message, until)| message.strong_count() > 0 || now < *until)
     }
 
     /// Counts a message of this size as sent and returns true, if it may bypass the queues.
@@ -113,15 +113,15 @@ impl Link {
         passes
     }
 
-    pub(super) fn enqueue(&mut self, parcel: QueuedMessage) {
+    pub(super) fn enqueue(&mut self, message: QueuedMessage) {
         if self.queued_bytes >= QUEUED_BYTES_MAX {
             return;
         }
-        let (length, parcel) = (parcel.bytes.len(), Rc::new(parcel));
+        let (length, message) = (message.bytes.len(), Rc::new(message));
         self.queued_bytes += length;
         self.recent_messages
-            .extend(parcel.subject.map(|it| (it, (Rc::downgrade(&parcel), Time(0)))));
-        self.queues.entry(parcel.queue).or_default().push_back(MessageSlice(parcel, 0..length));
+            .extend(message.dedup_key.map(|it| (it, (Rc::downgrade(&message), Time(0)))));
+        self.queues.entry(message.queue).or_default().push_back(MessageSlice(message, 0..length));
     }
 
     /// Takes the next slice that the send window allows, and counts it as sent.
@@ -140,15 +140,15 @@ impl Link {
         self.last_served_queue = *later.next().or(self.queues.first_key_value())?.0;
         let window = usize::try_from(self.send_window.bytes()).expect("within `WINDOW_BYTES`");
         let queue = self.queues.get_mut(&self.last_served_queue)?;
-        let MessageSlice(parcel, Range { start, end }) = queue.pop_front()?;
+        let MessageSlice(message, Range { start, end }) = queue.pop_front()?;
         let cut = end.min(start + (window / FRAGMENTS_PER_WINDOW).min(FRAGMENT_BYTES_MAX));
         if cut < end {
-            queue.push_front(MessageSlice(parcel.clone(), cut..end));
+            queue.push_front(MessageSlice(message.clone(), cut..end));
         } else if queue.is_empty() {
             self.queues.remove(&self.last_served_queue);
         }
         self.queued_bytes -= cut - start;
-        Some(MessageSlice(parcel, start..cut))
+        Some(MessageSlice(message, start..cut))
     }
 
     /// Whether an extra ping is needed, because the send window could fill before the next regular pong.
@@ -181,14 +181,15 @@ impl Link {
         self.send_window.acknowledged(now, mark.sent_at, mark.bytes_in_flight);
         let large = mark.fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
         if let Some((_, until)) =
-            large.and_then(|part| self.recent_messages.get_mut(&part.0.subject?))
+            large.and_then(|part| self.recent_messages.get_mut(&part.0.dedup_key?))
         {
             *until = now + Micros(self.election_timeout.0 / 2);
         }
     }
 
     pub(super) fn forget_delivered(&mut self, now: Time) {
-        self.recent_messages.retain(|_, (parcel, until)| parcel.strong_count() > 0 || now < *until);
+        self.recent_messages
+            .retain(|_, (message, until)| message.strong_count() > 0 || now < *until);
     }
 }
 
@@ -196,16 +197,16 @@ impl MessageSlice {
     /// Returns the message if it is small and unfragmented. Such a message is sent as is, and Raft handles its loss.
     pub(super) fn as_small_message(&self) -> Option<&[u8]> {
         Some(&self.0.bytes[..])
-            .filter(|note| note.len() == self.1.len() && note.len() < LARGE_MESSAGE_BYTES)
+            .filter(|bytes| bytes.len() == self.1.len() && bytes.len() < LARGE_MESSAGE_BYTES)
     }
 
     pub(super) fn as_fragment(&self) -> Fragment<'_> {
-        let Self(parcel, range) = self;
+        let Self(message, range) = self;
         Fragment {
-            note: parcel.number,
-            length: parcel.bytes.len(),
+            message_id: message.number,
+            length: message.bytes.len(),
             offset: range.start,
-            bytes: &parcel.bytes[range.clone()],
+            bytes: &message.bytes[range.clone()],
         }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) trait Machine {
 pub(crate) trait RecordSource {
     /// Returns the next record. Not called again after `None` or an error.
     fn read(&mut self) -> MaybeAsync<'_, Option<Vec<u8>>>;
-    /// Frees the snapshot, however far it was read.
+    /// Releases the snapshot, even if it was only partly read.
     fn close(&mut self) -> MaybeAsync<'_, ()>;
 }
 
@@ -44,7 +44,7 @@ pub(crate) trait RecordSink {
     fn finish(&mut self, commands: u64) -> MaybeAsync<'_, ()>;
     /// Frees the snapshot, whether or not it was finished.
     fn close(&mut self) -> MaybeAsync<'_, ()>;
-    /// Called once the snapshot is durable. An in-memory state is replaced now.
+    /// Replaces an in-memory state with the restored one. Called once the snapshot is durable.
     fn install(self: Box<Self>);
 }
 

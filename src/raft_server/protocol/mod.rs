@@ -6,7 +6,6 @@
 //!
 //! Only the groups that got an input or reached a deadline take part in a turn, so idle groups cost nothing.
 
-pub(crate) mod assembly;
 pub(crate) mod calls;
 pub(crate) mod codec;
 mod context;
@@ -14,7 +13,6 @@ pub(crate) mod deadline;
 pub(crate) mod export;
 pub(crate) mod frame;
 mod group;
-pub(crate) mod image;
 pub(crate) mod jobs;
 mod journal;
 mod link;
@@ -24,7 +22,9 @@ pub(crate) mod output;
 pub(crate) mod panics;
 mod payload;
 mod peers;
+pub(crate) mod reassembly;
 pub(crate) mod roster;
+pub(crate) mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -33,15 +33,15 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use sunstar_base::{GroupId, Micros, Time, WallTime};
 
-use self::assembly::Reassembler;
-use self::calls::{Callback, Request, Requests};
+use self::calls::{Callback, Request, RequestBatch};
 use self::context::{AddressValidator, Context, Stopwatch};
 use self::deadline::NEVER;
-use self::frame::{Fragment, Frame, GroupMsg, HostMsg, Sender};
-use self::group::{Group, Importing};
+use self::frame::{Fragment, Frame, GroupMsg, HostMsg, SenderInfo};
+use self::group::{Group, Importer};
 use self::jobs::{Job, JobResult};
 use self::outbox::Recipient;
 use self::peers::PeerEvent;
+use self::reassembly::Reassembler;
 use crate::api::config::HostConfig;
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::Address;
@@ -62,7 +62,7 @@ pub(crate) struct Protocol {
     groups: BTreeMap<GroupId, Group>,
     /// The groups to advance in this event-loop turn.
     dirty_groups: BTreeSet<GroupId>,
-    /// The groups' deadlines. An item is stale unless its time equals its group's `armed`.
+    /// The groups' deadlines. An item is stale unless its time equals its group's `timer_deadline`.
     timers: BinaryHeap<Reverse<(Time, GroupId)>>,
     /// For each group that does not run here, a host that sent it Raft messages. That host must be asked before the
     /// group is created again.
@@ -91,11 +91,11 @@ impl Protocol {
     }
 
     pub(crate) fn begin_turn(&mut self, now: Time, wall: WallTime) {
-        (self.context.now, self.context.wall) = (now, wall);
-        (self.context.outbox.now, self.context.outbox.pulse.date) = (now, wall);
+        (self.context.now, self.context.wall_time) = (now, wall);
+        (self.context.outbox.now, self.context.outbox.pulse.wall_time) = (now, wall);
     }
 
-    pub(crate) fn take_requests(&mut self, Requests { list, commands }: &mut Requests) {
+    pub(crate) fn take_requests(&mut self, RequestBatch { list, commands }: &mut RequestBatch) {
         list.drain(..).for_each(|request| self.handle_request(request, commands));
         commands.clear();
         commands.shrink_to(COMMAND_BUFFER_BYTES);
@@ -110,29 +110,29 @@ impl Protocol {
                 }
                 None => call.fail(Error::Rejected(Reason::Stopped)),
             },
-            Request::Start(start, done) => match self.check_unused(start.config.group) {
+            Request::Start(start, done) => match self.check_can_start(start.config.group) {
                 Ok(id) => {
-                    let rumour = self.member_hints.remove(&id);
-                    self.insert(id, |context| Group::start(context, *start, rumour, done));
+                    let hint = self.member_hints.remove(&id);
+                    self.insert(id, |context| Group::start(context, *start, hint, done));
                 }
                 Err(error) => done(Err(error)),
             },
             Request::Import(import, done) => {
-                let vacant = self.check_unused(import.group);
-                match vacant.and_then(|id| Ok((id, Importing::new(&mut self.context, *import)?))) {
+                let vacant = self.check_can_start(import.group);
+                match vacant.and_then(|id| Ok((id, Importer::new(&mut self.context, *import)?))) {
                     Ok((id, importing)) => {
                         self.insert(id, |context| Group::import(context, id, importing, done));
                     }
                     Err(error) => done(Err(error)),
                 }
             }
-            Request::Delete { group, keeps_tombstone, done } => match self.check_unused(group) {
+            Request::Delete { group, keeps_tombstone, done } => match self.check_can_start(group) {
                 Ok(id) => {
                     self.insert(id, |context| Group::delete(context, id, keeps_tombstone, done));
                 }
                 Err(error) => done(Err(error)),
             },
-            Request::Salvage(id, machine, done) => match self.check_unused(id) {
+            Request::Salvage(id, machine, done) => match self.check_can_start(id) {
                 Ok(id) => self.insert(id, |context| Group::salvage(context, id, machine, done)),
                 Err(error) => done(Err(error)),
             },
@@ -177,21 +177,23 @@ impl Protocol {
 
     pub(crate) fn finish_turn(&mut self, is_disk_full: bool) {
         let now = self.context.now;
-        self.watch_disk(is_disk_full);
-        self.watch_peers();
+        self.update_disk_health(is_disk_full);
+        self.poll_peers();
         while let Some(&Reverse((due, id))) = self.timers.peek().filter(|next| next.0.0 <= now) {
             self.timers.pop();
-            if let Some(group) = self.groups.get_mut(&id).filter(|group| group.armed == due) {
-                group.armed = NEVER;
+            if let Some(group) =
+                self.groups.get_mut(&id).filter(|group| group.timer_deadline == due)
+            {
+                group.timer_deadline = NEVER;
                 self.dirty_groups.insert(id);
             }
         }
         // Advance the groups with snapshot transfers, because their jobs may have filled or drained a pipe.
         self.dirty_groups.extend(self.context.transfers.groups());
         loop {
-            while let Some((id, sequel)) = self.context.journal.take_ready() {
+            while let Some((id, action)) = self.context.journal.take_ready() {
                 if let Some(group) = self.groups.get_mut(&id) {
-                    group.after_write(&mut self.context, sequel);
+                    group.after_write(&mut self.context, action);
                     self.dirty_groups.insert(id);
                 }
             }
@@ -230,8 +232,8 @@ impl Protocol {
         let Context { now, journal, peers, election_timeout, heartbeat_interval, .. } =
             &self.context;
         // Poll while the disk is full, because the storage does not wake the host when space is free again.
-        let look_at = if journal.is_full() { *now + *heartbeat_interval } else { NEVER };
-        groups.min(peers.deadline()).min(journal.stalls_at(*election_timeout)).min(look_at)
+        let poll_at = if journal.is_full() { *now + *heartbeat_interval } else { NEVER };
+        groups.min(peers.deadline()).min(journal.stalls_at(*election_timeout)).min(poll_at)
     }
 
     /// Whether a stop was requested and all groups have stopped.
@@ -247,7 +249,7 @@ impl Protocol {
         self.stop_waiters.unwrap_or_default()
     }
 
-    fn check_unused(&self, id: GroupId) -> Result<GroupId, Error> {
+    fn check_can_start(&self, id: GroupId) -> Result<GroupId, Error> {
         if self.stop_waiters.is_some() {
             return Err(Error::Rejected(Reason::Stopped));
         }
@@ -263,12 +265,12 @@ impl Protocol {
         let is_new = |&(node, at): &_| {
             node != self.context.node() && self.context.peers.address(node) != Some(at)
         };
-        founders.filter(is_new).find_map(|(node, given)| {
+        founders.filter(is_new).find_map(|(node, listed)| {
             let (group, address) = self
                 .groups
                 .iter()
                 .find_map(|(&id, group)| Some((id, group.members()?.address(node)?)))?;
-            (address != given).then(|| ConfigError::SharedNode {
+            (address != listed).then(|| ConfigError::SharedNode {
                 node,
                 address: address.clone(),
                 group,
@@ -284,85 +286,86 @@ impl Protocol {
     fn advance_group(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let due = group.advance(&mut self.context);
-        if group.has_ended() {
-            self.groups.remove(&id).expect("found just now").finish();
+        if group.has_stopped() {
+            self.groups.remove(&id).expect("found just now").notify_stopped();
             self.context.group_count = self.groups.len();
-        } else if due < group.armed {
-            group.armed = due;
+        } else if due < group.timer_deadline {
+            group.timer_deadline = due;
             self.timers.push(Reverse((due, id)));
         }
     }
 
-    fn receive(&mut self, Frame { sender, to, notes }: Frame<'_>) {
+    fn receive(&mut self, Frame { sender, to, messages }: Frame<'_>) {
         let own = self.context.config.node;
         if to.is_some_and(|to| to != own) || sender.node == own {
-            let Sender { node, address, .. } = sender;
+            let SenderInfo { node, address, .. } = sender;
             let to = to.unwrap_or(own);
-            let what = format_args!("dropped a frame from {node} at {address:?} for {to}");
-            return self.context.warn_throttled(what);
+            let warning = format_args!("dropped a frame from {node} at {address:?} for {to}");
+            return self.context.warn_throttled(warning);
         }
-        let pings = notes.iter().any(|(_, note)| matches!(note, HostMsg::Ping(_)));
+        let pings = messages.iter().any(|(_, message)| matches!(message, HostMsg::Ping(_)));
         let is_peer = self.context.peers.record_frame(self.context.now, &sender, pings);
         self.dispatch_peer_events();
-        for (id, note) in notes {
-            match note {
+        for (id, message) in messages {
+            match message {
                 HostMsg::Discover { .. }
                 | HostMsg::Uninitialized(_)
                 | HostMsg::GroupInfo(_)
                 | HostMsg::NotRunning => {
-                    self.deliver(&sender, id, note);
+                    self.deliver(&sender, id, message);
                 }
                 _ if !is_peer => {
-                    let Sender { node, address, .. } = sender;
-                    let what = format_args!("{address:?} claims to be {node}, which is elsewhere");
-                    self.context.warn_throttled(what);
+                    let SenderInfo { node, address, .. } = sender;
+                    let warning =
+                        format_args!("{address:?} claims to be {node}, which is elsewhere");
+                    self.context.warn_throttled(warning);
                 }
                 HostMsg::Fragment(piece) => self.receive_fragment(sender, &piece),
-                HostMsg::Ping(pulse) => {
-                    self.context.outbox.answer_ping(sender.node, pulse.as_ref());
-                    self.context.peers.record_ping_info(self.context.now, sender.node, pulse);
+                HostMsg::Ping(info) => {
+                    self.context.outbox.answer_ping(sender.node, info.as_ref());
+                    self.context.peers.record_ping_info(self.context.now, sender.node, info);
                 }
-                HostMsg::Pong(pulse) => {
-                    self.context.outbox.handle_pong(sender.node, pulse.as_ref());
-                    self.context.peers.record_ping_info(self.context.now, sender.node, pulse);
+                HostMsg::Pong(info) => {
+                    self.context.outbox.handle_pong(sender.node, info.as_ref());
+                    self.context.peers.record_ping_info(self.context.now, sender.node, info);
                     self.context.peers.record_pong(self.context.now, sender.node);
                     self.dispatch_peer_events();
                 }
                 HostMsg::Group { .. } => {
                     self.context.peers.keep_alive(self.context.now, sender.node);
-                    self.deliver(&sender, id, note);
+                    self.deliver(&sender, id, message);
                 }
             }
         }
     }
 
-    fn receive_fragment(&mut self, sender: Sender<'_>, piece: &Fragment<'_>) {
-        let Some(bytes) = self.reassembler.add(self.context.now, sender.life, piece) else {
+    fn receive_fragment(&mut self, sender: SenderInfo<'_>, piece: &Fragment<'_>) {
+        let Some(bytes) = self.reassembler.add(self.context.now, sender.boot_id, piece) else {
             return;
         };
         match Frame::decode_messages(&bytes) {
-            Ok(mut notes) => {
-                notes.retain(|(_, note)| matches!(note, HostMsg::Group { .. }));
-                self.receive(Frame { sender, to: None, notes });
+            Ok(mut messages) => {
+                messages.retain(|(_, message)| matches!(message, HostMsg::Group { .. }));
+                self.receive(Frame { sender, to: None, messages });
             }
             Err(error) => self.context.warn_throttled(format_args!("dropped a note: {error}")),
         }
     }
 
-    fn deliver(&mut self, sender: &Sender<'_>, id: GroupId, note: HostMsg<'_>) {
+    fn deliver(&mut self, sender: &SenderInfo<'_>, id: GroupId, message: HostMsg<'_>) {
         if let Some(group) = self.groups.get_mut(&id) {
-            group.receive(&mut self.context, sender, note);
+            group.receive(&mut self.context, sender, message);
             self.dirty_groups.insert(id);
-        } else if let HostMsg::Discover { .. } | HostMsg::Group { .. } = note {
-            let is_rumour = matches!(note, HostMsg::Group { body: GroupMsg::Raft { .. }, .. });
-            if is_rumour && self.member_hints.len() < MEMBER_HINTS_MAX {
+        } else if let HostMsg::Discover { .. } | HostMsg::Group { .. } = message {
+            let is_hint = matches!(message, HostMsg::Group { body: GroupMsg::Raft { .. }, .. });
+            if is_hint && self.member_hints.len() < MEMBER_HINTS_MAX {
                 self.member_hints.insert(id, sender.address.into());
             }
             self.context.outbox.reply(sender, id, &HostMsg::NotRunning);
         }
     }
 
-    fn watch_disk(&mut self, is_full: bool) {
+    fn update_disk_health(&mut self, is_full: bool) {
         let Context { now, journal, outbox, election_timeout, config, .. } = &mut self.context;
         journal.update_health(*now, *election_timeout, is_full);
         let (health, is_slow, node) = (&mut outbox.pulse.health, journal.is_slow(), config.node);
@@ -378,7 +381,7 @@ impl Protocol {
         self.dirty_groups.extend(self.groups.keys());
     }
 
-    fn watch_peers(&mut self) {
+    fn poll_peers(&mut self) {
         let Context { now, election_timeout, peers, outbox, .. } = &mut self.context;
         if peers.is_refresh_due(*now) {
             self.reassembler.expire(*now - Micros(REASSEMBLY_TIMEOUT_FACTOR * election_timeout.0));
@@ -390,7 +393,7 @@ impl Protocol {
         for node in peers.take_pings(*now) {
             outbox.ping(node);
         }
-        if std::mem::take(&mut peers.has_news) {
+        if std::mem::take(&mut peers.health_changed) {
             self.dirty_groups.extend(self.groups.keys());
         }
         self.dispatch_peer_events();
@@ -398,12 +401,12 @@ impl Protocol {
 
     fn dispatch_peer_events(&mut self) {
         for event in self.context.peers.take_events() {
-            self.context.outbox.pulse.health.missed =
+            self.context.outbox.pulse.health.unreachable =
                 self.context.peers.unreachable_nodes().collect();
             if let PeerEvent::Down(node) = event {
                 self.context.outbox.reset(node);
             }
-            self.for_each_group(|group, context| group.peer_event(context, event));
+            self.for_each_group(|group, context| group.on_peer_event(context, event));
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_raft::MessageBody;
 
-use super::frame::{Frame, GroupMsg, HostMsg, PingInfo, Sender};
+use super::frame::{Frame, GroupMsg, HostMsg, PingInfo, SenderInfo};
 use super::link::{DedupKey, Link, QueueId, QueuedMessage};
 use crate::api::config::{COMMAND_BYTES_MAX, HostConfig};
 use crate::api::members::Address;
@@ -25,7 +25,7 @@ pub(super) enum Recipient {
 pub(super) struct Outbox {
     /// The time at the start of this event-loop turn.
     pub now: Time,
-    /// The status that this host sends in pings. Its `mark` is the last number given to a ping or queued message.
+    /// The status that this host sends in pings. Its `sequence` is the last number given to a ping or queued message.
     pub pulse: PingInfo,
     election_timeout: Micros,
     frames: FrameBuffers,
@@ -48,7 +48,7 @@ impl Outbox {
         Self {
             now: Time(0),
             // Start at a random sequence number, so that a late pong from before a restart matches no ping.
-            pulse: PingInfo { mark: boot_id / 2, ..PingInfo::default() },
+            pulse: PingInfo { sequence: boot_id / 2, ..PingInfo::default() },
             election_timeout: config.election_timeout.into(),
             frames: FrameBuffers {
                 node,
@@ -61,21 +61,22 @@ impl Outbox {
         }
     }
 
-    pub(super) fn send(&mut self, to: NodeId, group: GroupId, note: &HostMsg<'_>) {
-        let Some(((queue, subject), link)) = queue_for(group, note).zip(self.links.get_mut(&to))
+    pub(super) fn send(&mut self, to: NodeId, group: GroupId, message: &HostMsg<'_>) {
+        let Some(((queue, dedup_key), link)) =
+            queue_for(group, message).zip(self.links.get_mut(&to))
         else {
-            return note.encode(group, self.frames.frame_for(Recipient::Node(to)));
+            return message.encode(group, self.frames.frame_for(Recipient::Node(to)));
         };
-        if subject.is_some_and(|subject| link.is_in_flight(self.now, subject)) {
+        if dedup_key.is_some_and(|dedup_key| link.is_in_flight(self.now, dedup_key)) {
             return;
         }
         let frame = self.frames.frame_for(Recipient::Node(to));
         let start = frame.len();
-        note.encode(group, frame);
+        message.encode(group, frame);
         if !link.try_send_now(frame.len() - start) {
-            self.pulse.mark += 1;
+            self.pulse.sequence += 1;
             let bytes = frame.split_off(start);
-            link.enqueue(QueuedMessage { number: self.pulse.mark, queue, subject, bytes });
+            link.enqueue(QueuedMessage { number: self.pulse.sequence, queue, dedup_key, bytes });
             frame.shrink_to(2 * start);
         }
     }
@@ -93,14 +94,15 @@ impl Outbox {
     }
 
     pub(super) fn answer_ping(&mut self, to: NodeId, theirs: Option<&PingInfo>) {
-        let pulse = theirs.map(|theirs| PingInfo { mark: theirs.mark, ..self.pulse.clone() });
-        self.send(to, GroupId(0), &HostMsg::Pong(pulse));
+        let info =
+            theirs.map(|theirs| PingInfo { sequence: theirs.sequence, ..self.pulse.clone() });
+        self.send(to, GroupId(0), &HostMsg::Pong(info));
     }
 
     pub(super) fn handle_pong(&mut self, from: NodeId, theirs: Option<&PingInfo>) {
         if let Some(theirs) = theirs {
             let link = self.links.entry(from).or_insert_with(|| Link::new(self.election_timeout));
-            link.acknowledge(self.now, theirs.mark);
+            link.acknowledge(self.now, theirs.sequence);
         } else {
             self.links.remove(&from);
         }
@@ -115,13 +117,13 @@ impl Outbox {
         self.links.retain(|&node, _| is_kept(node));
     }
 
-    pub(super) fn send_to_address(&mut self, to: &Address, group: GroupId, note: &HostMsg<'_>) {
-        note.encode(group, self.frames.frame_for(Recipient::Address(to.clone())));
+    pub(super) fn send_to_address(&mut self, to: &Address, group: GroupId, message: &HostMsg<'_>) {
+        message.encode(group, self.frames.frame_for(Recipient::Address(to.clone())));
     }
 
-    /// Answers at the address that the sender gave, whether or not it is a peer.
-    pub(super) fn reply(&mut self, to: &Sender<'_>, group: GroupId, note: &HostMsg<'_>) {
-        note.encode(group, self.frames.frame_for(Recipient::Address(to.address.into())));
+    /// Sends a reply to the address in the sender's frame, even if the sender is not a known peer.
+    pub(super) fn reply(&mut self, to: &SenderInfo<'_>, group: GroupId, message: &HostMsg<'_>) {
+        message.encode(group, self.frames.frame_for(Recipient::Address(to.address.into())));
     }
 
     pub(super) fn take_frames(&mut self) -> impl Iterator<Item = (Recipient, Vec<u8>)> {
@@ -129,12 +131,12 @@ impl Outbox {
         for (&node, link) in links {
             while let Some(part) = link.next_slice() {
                 let frame = frames.frame_for(Recipient::Node(node));
-                if let Some(note) = part.as_small_message() {
-                    frame.extend_from_slice(note);
+                if let Some(message) = part.as_small_message() {
+                    frame.extend_from_slice(message);
                 } else {
                     HostMsg::Fragment(part.as_fragment()).encode(GroupId(0), frame);
                     link.record_ping(*now, put_ping(pulse, frame), Some(part));
-                    frames.close(&Recipient::Node(node));
+                    frames.finish_frame(&Recipient::Node(node));
                 }
             }
             if link.needs_ping() {
@@ -150,34 +152,37 @@ impl FrameBuffers {
     /// Returns the frame for the next message to `to`, starting a new one if necessary.
     fn frame_for(&mut self, to: Recipient) -> &mut Vec<u8> {
         if self.open_frames.get(&to).is_some_and(|frame| frame.len() >= FRAME_FULL_BYTES) {
-            self.close(&to);
+            self.finish_frame(&to);
         }
         self.open_frames.entry(to).or_insert_with_key(|to| {
-            let sender =
-                Sender { node: self.node, life: self.boot_id, address: self.address.as_str() };
-            let meant = if let Recipient::Node(id) = to { Some(*id) } else { None };
+            let sender = SenderInfo {
+                node: self.node,
+                boot_id: self.boot_id,
+                address: self.address.as_str(),
+            };
+            let node = if let Recipient::Node(id) = to { Some(*id) } else { None };
             let mut frame = Vec::with_capacity(256);
-            Frame::encode_head(&sender, meant, &mut frame);
+            Frame::encode_head(&sender, node, &mut frame);
             frame
         })
     }
 
-    fn close(&mut self, to: &Recipient) {
+    fn finish_frame(&mut self, to: &Recipient) {
         self.full_frames.extend(self.open_frames.remove_entry(to));
     }
 }
 
 /// Appends a ping to a frame, and returns its sequence number.
-fn put_ping(pulse: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
-    pulse.mark += 1;
-    HostMsg::Ping(Some(pulse.clone())).encode(GroupId(0), frame);
-    pulse.mark
+fn put_ping(ping_info: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
+    ping_info.sequence += 1;
+    HostMsg::Ping(Some(ping_info.clone())).encode(GroupId(0), frame);
+    ping_info.sequence
 }
 
 /// Returns a message's send queue, or `None` if it bypasses flow control. An empty append is queued too, because it
 /// probes the outcome of earlier appends.
-fn queue_for(group: GroupId, note: &HostMsg<'_>) -> Option<(QueueId, Option<DedupKey>)> {
-    match *note {
+fn queue_for(group: GroupId, msg: &HostMsg<'_>) -> Option<(QueueId, Option<DedupKey>)> {
+    match *msg {
         HostMsg::Group { body: GroupMsg::Chunk { transfer_id, sequence, .. }, .. } => {
             Some((QueueId::Snapshot(group), Some(DedupKey::Chunk { transfer_id, sequence })))
         }

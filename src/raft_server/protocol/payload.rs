@@ -15,7 +15,7 @@ const HEADER_BYTES: usize = 17;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProposalId {
     /// The proposing server's random id, chosen at startup.
-    pub origin: u64,
+    pub proposer_id: u64,
     pub attempt: u64,
 }
 
@@ -23,12 +23,12 @@ pub(crate) struct ProposalId {
 pub(super) struct PayloadBuf(Vec<u8>);
 
 pub(super) enum Payload<'a> {
-    Commands(Commands<'a>),
+    Commands(CommandIter<'a>),
     Change(Change),
 }
 
 /// The commands of an entry. All their lengths were checked, so that an entry is never applied in part.
-pub(super) struct Commands<'a>(Reader<'a>);
+pub(super) struct CommandIter<'a>(Reader<'a>);
 
 impl PayloadBuf {
     pub(super) fn for_commands() -> Self {
@@ -69,7 +69,7 @@ impl PayloadBuf {
 
     /// Writes the proposal id into the header, and returns the payload.
     pub(super) fn with_id(&mut self, ticket: ProposalId) -> &[u8] {
-        self.0[1..9].copy_from_slice(&ticket.origin.to_le_bytes());
+        self.0[1..9].copy_from_slice(&ticket.proposer_id.to_le_bytes());
         self.0[9..HEADER_BYTES].copy_from_slice(&ticket.attempt.to_le_bytes());
         &self.0
     }
@@ -78,7 +78,7 @@ impl PayloadBuf {
 impl ProposalId {
     pub(super) fn from_payload(payload: &[u8]) -> Option<Self> {
         let mut reader = Reader(payload.get(1..)?);
-        Some(Self { origin: reader.u64().ok()?, attempt: reader.u64().ok()? })
+        Some(Self { proposer_id: reader.u64().ok()?, attempt: reader.u64().ok()? })
     }
 }
 
@@ -91,7 +91,7 @@ impl<'a> Payload<'a> {
                 while !rest.is_empty() {
                     rest.read_bytes()?;
                 }
-                Ok(Self::Commands(Commands(reader)))
+                Ok(Self::Commands(CommandIter(reader)))
             }
             KIND_CHANGE => Change::decode(&mut reader).map(Self::Change),
             _ => Err(Malformed::Invalid("kind of entry")),
@@ -112,8 +112,8 @@ impl<'a> Payload<'a> {
     }
 }
 
-impl<'a> Commands<'a> {
-    /// The commands in the last `bytes` of a payload that was decoded before.
+impl<'a> CommandIter<'a> {
+    /// Resumes iterating over the commands in the last `bytes` bytes of an already validated payload.
     pub(super) fn from_payload_tail(payload: &'a [u8], bytes: usize) -> Self {
         Self(Reader(&payload[payload.len() - bytes..]))
     }
@@ -124,7 +124,7 @@ impl<'a> Commands<'a> {
     }
 }
 
-impl<'a> Iterator for Commands<'a> {
+impl<'a> Iterator for CommandIter<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {

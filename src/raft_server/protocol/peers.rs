@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 
 use super::deadline::NEVER;
-use super::frame::{HostHealth, PingInfo, Sender};
+use super::frame::{HostHealth, PingInfo, SenderInfo};
 use crate::api::config::HostConfig;
 use crate::api::members::Address;
 use crate::parts::FailureDetector;
 
 /// How often the peer list is refreshed from the groups' members, in election timeouts. A peer is kept twice as long.
-const REFRESH_PERIOD_FACTOR: u64 = 10;
+const REFRESH_ELECTION_TIMEOUTS: u64 = 10;
 
 /// A change in a peer's liveness, delivered to all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub(super) enum PeerEvent {
     },
     Down(NodeId),
     /// Frames may be lost, although the peer still counts as alive.
-    Reset(NodeId),
+    ConnectionReset(NodeId),
 }
 
 pub(super) struct Peers {
@@ -42,7 +42,7 @@ pub(super) struct Peers {
     /// The peers that have been down for an election timeout.
     long_down_nodes: Vec<NodeId>,
     /// Whether `long_down_nodes` or a peer's health has changed, so that leaders must re-evaluate their lanes.
-    pub has_news: bool,
+    pub health_changed: bool,
 }
 
 struct Peer {
@@ -73,7 +73,7 @@ impl Peers {
             ping_at: Time(0),
             refresh_at: Time(0),
             long_down_nodes: Vec::new(),
-            has_news: false,
+            health_changed: false,
         }
     }
 
@@ -100,24 +100,24 @@ impl Peers {
 
     /// Returns a peer's last reported health, or `None` if the peer is down or reports none.
     pub(super) fn health(&self, node: NodeId) -> Option<&HostHealth> {
-        self.ping_info(node).map(|(pulse, _)| &pulse.health)
+        self.ping_info(node).map(|(info, _)| &info.health)
     }
 
     /// Estimates a peer's wall clock. The estimate lags by the transit time of its last ping.
     pub(super) fn wall_time(&self, now: Time, node: NodeId) -> Option<WallTime> {
         self.ping_info(node)
-            .map(|(pulse, at)| WallTime(pulse.date.0.saturating_add(now.since(*at).0)))
+            .map(|(info, at)| WallTime(info.wall_time.0.saturating_add(now.since(*at).0)))
     }
 
     fn ping_info(&self, node: NodeId) -> Option<&(PingInfo, Time)> {
         self.by_node.get(&node).filter(|peer| peer.is_up())?.ping_info.as_ref()
     }
 
-    pub(super) fn record_ping_info(&mut self, now: Time, node: NodeId, pulse: Option<PingInfo>) {
+    pub(super) fn record_ping_info(&mut self, now: Time, node: NodeId, info: Option<PingInfo>) {
         let Some(peer) = self.by_node.get_mut(&node) else { return };
-        self.has_news |=
-            peer.ping_info.as_ref().map(|it| &it.0.health) != pulse.as_ref().map(|it| &it.health);
-        peer.ping_info = pulse.map(|pulse| (pulse, now));
+        self.health_changed |=
+            peer.ping_info.as_ref().map(|it| &it.0.health) != info.as_ref().map(|it| &it.health);
+        peer.ping_info = info.map(|info| (info, now));
     }
 
     /// Returns each peer's latest liveness event, to initialize a group that starts now.
@@ -147,7 +147,7 @@ impl Peers {
             peer.grace_until = now + self.election_timeout;
             self.urgent_pings.push(node);
         }
-        peer.retained_until = now + Micros(2 * REFRESH_PERIOD_FACTOR * self.election_timeout.0);
+        peer.retained_until = now + Micros(2 * REFRESH_ELECTION_TIMEOUTS * self.election_timeout.0);
     }
 
     /// Records a received frame. Returns whether its sender is the peer that it claims to be.
@@ -155,7 +155,7 @@ impl Peers {
     /// A peer's address may change only while the old address is silent, or two processes could act as one member. The
     /// frame must also contain a ping, which only hosts with running groups send, so an empty host with a reused ID
     /// changes nothing.
-    pub(super) fn record_frame(&mut self, now: Time, sender: &Sender<'_>, pings: bool) -> bool {
+    pub(super) fn record_frame(&mut self, now: Time, sender: &SenderInfo<'_>, pings: bool) -> bool {
         let remembered_until = now + self.election_timeout;
         let peer = self.get_or_insert(now, sender.node, sender.address);
         if peer.address.as_str() != sender.address {
@@ -165,7 +165,7 @@ impl Peers {
             peer.address = sender.address.into();
         }
         peer.remembered_until = remembered_until;
-        let is_new_life = peer.boot_id.replace(sender.life) != Some(sender.life);
+        let is_new_life = peer.boot_id.replace(sender.boot_id) != Some(sender.boot_id);
         if is_new_life {
             if peer.retained_until > now {
                 self.urgent_pings.push(sender.node);
@@ -181,13 +181,13 @@ impl Peers {
     }
 
     pub(super) fn record_disconnect(&mut self, now: Time, address: &Address) {
-        let there = self.by_node.iter().filter(|(_, peer)| peer.address == *address);
-        for node in there.map(|(&node, _)| node).collect::<Vec<_>>() {
+        let at_address = self.by_node.iter().filter(|(_, peer)| peer.address == *address);
+        for node in at_address.map(|(&node, _)| node).collect::<Vec<_>>() {
             let was_up = self.is_up(node);
             self.detector.disconnected(now, node);
             self.update_liveness(now, node);
             if self.is_up(node) {
-                self.events.push(PeerEvent::Reset(node));
+                self.events.push(PeerEvent::ConnectionReset(node));
             } else if was_up {
                 // Ping at once: if only the connection broke, the peer is marked up again after one round trip.
                 self.urgent_pings.push(node);
@@ -199,7 +199,7 @@ impl Peers {
     pub(super) fn is_refresh_due(&mut self, now: Time) -> bool {
         let is_due = now >= self.refresh_at;
         if is_due {
-            self.refresh_at = now + Micros(REFRESH_PERIOD_FACTOR * self.election_timeout.0);
+            self.refresh_at = now + Micros(REFRESH_ELECTION_TIMEOUTS * self.election_timeout.0);
         }
         is_due
     }
@@ -223,7 +223,7 @@ impl Peers {
         let is_long =
             |node: &NodeId| self.by_node[node].last_event_at + self.election_timeout <= now;
         let long_missed = self.unreachable_nodes().filter(is_long).collect();
-        self.has_news |=
+        self.health_changed |=
             std::mem::replace(&mut self.long_down_nodes, long_missed) != self.long_down_nodes;
         all.retain(|node| self.by_node[node].retained_until > now);
         all

@@ -1,6 +1,6 @@
 //! A group's metadata: its immutable founding record, and its roster, which log entries change.
 //!
-//! The roster is the requested membership. The lanes' Raft configurations follow it step by step (`group::steering`).
+//! The roster is the requested membership. The lanes' Raft configurations follow it step by step (`group::membership`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub(super) const IMPORT_GENERATION: u64 = 1 << 48;
 pub(crate) struct FoundingRecord {
     /// A random id, so that members of two groups with the same group ID never mix their logs.
     pub identity: u64,
-    pub founding: InitialConfig,
+    pub config: InitialConfig,
 }
 
 /// The most recently requested members and leaders.
@@ -56,27 +56,27 @@ pub(crate) enum Change {
 
 impl FoundingRecord {
     pub(super) fn first_roster(&self) -> Roster {
-        let members = self.founding.members.clone();
+        let members = self.config.members.clone();
         Roster { generation: 0, members, leavers: BTreeMap::new(), leaders: BTreeMap::new() }
     }
 
     pub(super) fn first_configuration(&self) -> Configuration {
-        let members = &self.founding.members;
+        let members = &self.config.members;
         let voters: Vec<NodeId> = members.voters.keys().copied().collect();
         raft_config(&voters, &members.all().map(|(node, _)| node).collect())
     }
 
     pub(crate) fn log_ids(&self, group: GroupId) -> impl Iterator<Item = GroupId> + use<> {
-        (0..self.founding.lanes).map(move |lane| group.with_lane(lane))
+        (0..self.config.lanes).map(move |lane| group.with_lane(lane))
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64(self.identity);
-        encode_founding(&self.founding, out);
+        encode_founding(&self.config, out);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(Self { identity: reader.u64()?, founding: decode_founding(reader)? })
+        Ok(Self { identity: reader.u64()?, config: decode_founding(reader)? })
     }
 }
 

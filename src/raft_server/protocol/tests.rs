@@ -9,21 +9,21 @@ use sunstar_raft::{Message, MessageBody};
 
 use super::codec::{Malformed, PutFields};
 use super::frame::{
-    ChangeDenial, Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, PingInfo, Sender,
+    ChangeDenial, Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, PingInfo, SenderInfo,
 };
-use super::image::{BodyKind, RecordPacker, RecordUnpacker, SnapshotHeader};
 use super::payload::{Payload, PayloadBuf, ProposalId};
 use super::roster::{Change, FoundingRecord, Roster};
+use super::snapshot::{BodyKind, RecordPacker, RecordUnpacker, SnapshotHeader};
 use crate::api::config::InitialConfig;
 use crate::parts::CHUNK_BYTES_MAX;
 
 const GROUP: GroupId = GroupId(5);
-const SENDER: Sender<'static> = Sender { node: NodeId(1), life: 0xAB, address: "a" };
-const PROPOSAL_ID: ProposalId = ProposalId { origin: 0xCD, attempt: 3 };
+const SENDER: SenderInfo<'static> = SenderInfo { node: NodeId(1), boot_id: 0xAB, address: "a" };
+const PROPOSAL_ID: ProposalId = ProposalId { proposer_id: 0xCD, attempt: 3 };
 
 fn founding_record() -> FoundingRecord {
     let members = "1=a,learner:2=b".parse().expect("a list");
-    FoundingRecord { identity: 0xEF, founding: InitialConfig { members, lanes: 2 } }
+    FoundingRecord { identity: 0xEF, config: InitialConfig { members, lanes: 2 } }
 }
 
 fn sample_roster() -> Roster {
@@ -35,13 +35,13 @@ fn sample_header() -> SnapshotHeader {
     let mut cut = Cut::first(founding_record().log_ids(GROUP));
     cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
         founding_record().first_configuration().encode();
-    let (charter, roster) = (founding_record(), sample_roster());
-    SnapshotHeader { charter, roster, commands: 6, cut, contents: BodyKind::PLAIN }
+    let (founding, roster) = (founding_record(), sample_roster());
+    SnapshotHeader { founding, roster, commands: 6, cut, contents: BodyKind::PLAIN }
 }
 
 fn sample_messages() -> Vec<HostMsg<'static>> {
-    let (charter, roster) = (founding_record(), sample_roster());
-    let description = GroupInfo { charter, roster, has_begun: true, is_complete: false };
+    let (founding, roster) = (founding_record(), sample_roster());
+    let description = GroupInfo { founding, roster, may_have_voted: true, has_converged: false };
     let message =
         Message { from: NodeId(1), to: NodeId(2), term: Term(3), body: MessageBody::WhoLeads };
     let words = [
@@ -56,7 +56,7 @@ fn sample_messages() -> Vec<HostMsg<'static>> {
         HostMsg::Pong(None),
         HostMsg::Discover { join: true },
         HostMsg::Uninitialized(None),
-        HostMsg::Uninitialized(Some(founding_record().founding)),
+        HostMsg::Uninitialized(Some(founding_record().config)),
         HostMsg::GroupInfo(Box::new(description)),
         HostMsg::NotRunning,
     ];
@@ -65,7 +65,7 @@ fn sample_messages() -> Vec<HostMsg<'static>> {
 
 fn sample_changes() -> [Change; 6] {
     [
-        Change::SetMembers(founding_record().founding.members),
+        Change::SetMembers(founding_record().config.members),
         Change::AddVoter(NodeId(2), "b".into()),
         Change::AddLearner(NodeId(2), "b".into()),
         Change::AdmitJoiner(NodeId(2), "b".into()),
@@ -77,8 +77,8 @@ fn sample_changes() -> [Change; 6] {
 fn sample_frame() -> Vec<u8> {
     let mut bytes = Vec::new();
     Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
-    for note in sample_messages() {
-        note.encode(GROUP, &mut bytes);
+    for message in sample_messages() {
+        message.encode(GROUP, &mut bytes);
     }
     bytes
 }
@@ -128,9 +128,9 @@ fn version_1_encodings_are_stable() {
     let mut bytes = Vec::new();
     Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
     let mut lines = line("head", &bytes);
-    for note in sample_messages() {
+    for message in sample_messages() {
         bytes.clear();
-        note.encode(GROUP, &mut bytes);
+        message.encode(GROUP, &mut bytes);
         lines += &line("note", &bytes);
     }
     lines.extend(sample_payloads().iter().map(|payload| line("entry", payload)));
@@ -147,7 +147,7 @@ fn version_1_encodings_are_stable() {
 
 #[test]
 fn later_encodings_are_stable() {
-    let health = HostHealth { is_full: true, is_slow: false, missed: vec![NodeId(3)] };
+    let health = HostHealth { is_full: true, is_slow: false, unreachable: vec![NodeId(3)] };
     let members = sample_roster().members;
     let words = [
         GroupMsg::ChunkPending { transfer_id: 7 },
@@ -159,14 +159,16 @@ fn later_encodings_are_stable() {
         GroupMsg::FetchProgress { transfer_id: 7, chunks: 8 },
     ];
     let plain = [
-        HostMsg::Ping(Some(PingInfo { mark: 7, date: WallTime(8), health })),
-        HostMsg::Fragment(Fragment { note: 7, length: 9, offset: 4, bytes: b"xy" }),
+        HostMsg::Ping(Some(PingInfo { sequence: 7, wall_time: WallTime(8), health })),
+        HostMsg::Fragment(Fragment { message_id: 7, length: 9, offset: 4, bytes: b"xy" }),
     ];
     let mut lines = String::new();
-    for note in plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body })) {
+    for message in
+        plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body }))
+    {
         let mut bytes = Vec::new();
-        note.encode(GROUP, &mut bytes);
-        assert_eq!(Frame::decode_messages(&bytes), Ok(vec![(GROUP, note)]));
+        message.encode(GROUP, &mut bytes);
+        assert_eq!(Frame::decode_messages(&bytes), Ok(vec![(GROUP, message)]));
         lines += &hex_dump(&bytes);
     }
     for contents in
@@ -196,10 +198,10 @@ fn later_encodings_are_stable() {
 
 #[test]
 fn encodings_round_trip() {
-    let notes = sample_messages().into_iter().map(|note| (GROUP, note)).collect();
+    let messages = sample_messages().into_iter().map(|message| (GROUP, message)).collect();
     assert_eq!(
         Frame::decode(&sample_frame()),
-        Ok(Frame { sender: SENDER, to: Some(NodeId(2)), notes })
+        Ok(Frame { sender: SENDER, to: Some(NodeId(2)), messages })
     );
     assert_eq!(SnapshotHeader::decode(&sample_header().encode()).unwrap(), sample_header());
     let mut changes = sample_changes().into_iter();
@@ -227,13 +229,13 @@ fn records_of_any_length_are_cut_into_chunks_and_joined_again() {
 
 #[test]
 fn truncated_input_gives_an_error_or_whole_messages() {
-    let (frame, header, notes) = (sample_frame(), sample_header().encode(), sample_messages());
+    let (frame, header, messages) = (sample_frame(), sample_header().encode(), sample_messages());
     let mut counts = Vec::new();
     for cut in (0..frame.len()).filter_map(|end| Frame::decode(&frame[..end]).ok()) {
-        assert!(cut.notes.iter().zip(&notes).all(|(read, written)| read.1 == *written));
-        counts.push(cut.notes.len());
+        assert!(cut.messages.iter().zip(&messages).all(|(read, written)| read.1 == *written));
+        counts.push(cut.messages.len());
     }
-    assert!(counts.into_iter().eq(0..notes.len()));
+    assert!(counts.into_iter().eq(0..messages.len()));
     assert!((0..header.len()).all(|end| SnapshotHeader::decode(&header[..end]).is_err()));
     for change in &sample_payloads()[..sample_changes().len()] {
         assert!((0..change.len()).all(|end| Payload::decode(&change[..end]).is_err()));
@@ -246,13 +248,13 @@ fn truncated_input_gives_an_error_or_whole_messages() {
 fn corrupt_bytes_cause_no_panic() {
     let chunk = pack_records(&[b"xy".to_vec(), Vec::new()]).remove(0);
     let mut refused = 0;
-    for sound in
+    for intact in
         sample_payloads().into_iter().chain([sample_frame(), sample_header().encode(), chunk])
     {
         for (at, byte) in
-            (0..sound.len()).flat_map(|at| [0, 1, 9, 0x80, 0xFF].map(|byte| (at, byte)))
+            (0..intact.len()).flat_map(|at| [0, 1, 9, 0x80, 0xFF].map(|byte| (at, byte)))
         {
-            let mut bytes = sound.clone();
+            let mut bytes = intact.clone();
             bytes[at] = byte;
             _ = (ProposalId::from_payload(&bytes), Payload::decode_change(&bytes));
             let reads = [
@@ -272,7 +274,7 @@ fn unknown_versions_fail_and_unknown_message_kinds_are_skipped() {
     frame.push(200);
     frame.put_u32(GROUP.0);
     frame.put_bytes(b"later");
-    assert_eq!(Frame::decode(&frame).unwrap().notes.len(), sample_messages().len());
+    assert_eq!(Frame::decode(&frame).unwrap().messages.len(), sample_messages().len());
     (frame[0], header[0]) = (2, 3);
     assert_eq!(Frame::decode(&frame), Err(Malformed::UnknownVersion(2)));
     assert!(SnapshotHeader::decode(&header).unwrap_err().to_string().contains("version 3"));

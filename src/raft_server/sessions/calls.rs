@@ -6,7 +6,7 @@ use super::command::{Command, RequestId, Session, SessionError, SessionReply};
 use crate::api::error::Error;
 use crate::api::machine::Replicated;
 use crate::driver::handle::Handle;
-use crate::driver::inlet::Pending;
+use crate::driver::remote_calls::Pending;
 use crate::driver::server::Server;
 
 impl<M: Replicated<Output = SessionReply<O>>, O: 'static> Server<M> {
@@ -48,12 +48,12 @@ impl<M: Replicated<Output = SessionReply<O>>, O: 'static> Server<M> {
 }
 
 impl<M: Replicated<Output = SessionReply<O>>, O: Send + 'static> Handle<M> {
-    /// See [`Server::open_session`].
+    /// Opens a client session. See [`Server::open_session`].
     pub fn open_session(&self, timeout: Duration) -> Pending<Session> {
         self.submit_map(Command::Open(timeout.into()).encode(), SessionReply::into_session)
     }
 
-    /// See [`Server::submit_once`].
+    /// Submits a command that runs only once, even if retried. See [`Server::submit_once`].
     pub fn submit_once(
         &self,
         request: RequestId,
@@ -62,7 +62,7 @@ impl<M: Replicated<Output = SessionReply<O>>, O: Send + 'static> Handle<M> {
         self.submit_map(Command::Run(request, command.as_ref()).encode(), SessionReply::into_output)
     }
 
-    /// See [`Server::close_session`].
+    /// Closes a client session. See [`Server::close_session`].
     pub fn close_session(&self, session: Session) -> Pending<()> {
         self.enqueue(Command::Close(session).encode())
     }

@@ -59,7 +59,7 @@ impl<D: SessionStore> Sessions<D> {
                 .restore(key, value)
                 .map_err(|error| format!("a session's row is damaged: {error}").into())
         })?;
-        table.changed = Some(BTreeSet::new());
+        table.dirty_rows = Some(BTreeSet::new());
         Ok(Self { machine, table })
     }
 }
@@ -91,7 +91,7 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
     fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
         let (keys, table): (Vec<_>, _) = (self.table.keys().collect(), self.table.clone());
         let rows = keys.into_iter().filter_map(move |key| {
-            let (key, value) = table.row(key);
+            let (key, value) = table.encode_row(key);
             Some(encode_row(&key, &value?))
         });
         let escape = |record: Vec<u8>| {
@@ -133,7 +133,7 @@ impl<D: SessionStore<Output: SessionOutput>> DiskStateMachine for Sessions<D> {
     type Writer = D::Writer;
 
     fn applied(&self) -> Result<u64, BoxError> {
-        if self.table.changed.is_none() {
+        if self.table.dirty_rows.is_none() {
             return Err("wrap a machine on disk by Sessions::open, not Sessions::new".into());
         }
         self.machine.applied()
@@ -144,8 +144,8 @@ impl<D: SessionStore<Output: SessionOutput>> DiskStateMachine for Sessions<D> {
     }
 
     fn commit(&mut self, applied: u64) -> Result<(), BoxError> {
-        for key in self.table.changed.as_mut().map(std::mem::take).unwrap_or_default() {
-            let (key, value) = self.table.row(key);
+        for key in self.table.dirty_rows.as_mut().map(std::mem::take).unwrap_or_default() {
+            let (key, value) = self.table.encode_row(key);
             self.machine.set_session_row(&key, value.as_deref())?;
         }
         self.machine.commit(applied)

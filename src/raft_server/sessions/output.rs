@@ -1,4 +1,4 @@
-//! Outputs as bytes, so that snapshots can hold them.
+//! Serializes command outputs, so that snapshots can store the outputs that sessions cache.
 
 /// An output that a session can keep. The bytes must be the same on every member, and your later versions must read them.
 pub trait SessionOutput: Sized {

@@ -30,7 +30,7 @@ pub(super) struct SessionTable {
     by_last_use: BTreeSet<(u64, Session)>,
     bytes: usize,
     /// For a machine on disk: the rows that have changed since its last commit.
-    pub changed: Option<BTreeSet<RowKey>>,
+    pub dirty_rows: Option<BTreeSet<RowKey>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl SessionTable {
                 );
                 SessionReply::Opened(session)
             }
-            Ok(Command::Run(request, command)) => match self.look_up(request, time.0) {
+            Ok(Command::Run(request, command)) => match self.cached_output(request, time.0) {
                 Ok(Some(output)) => SessionReply::Output(output),
                 Ok(None) => {
                     let output = run(command)?;
@@ -94,7 +94,7 @@ impl SessionTable {
     }
 
     /// Renews a request's session. Returns the cached output if the request was already executed.
-    fn look_up<O: SessionOutput>(
+    fn cached_output<O: SessionOutput>(
         &mut self,
         request: RequestId,
         used_at: u64,
@@ -163,7 +163,7 @@ impl SessionTable {
     }
 
     fn mark_changed(&mut self, key: RowKey) {
-        if let Some(changed) = &mut self.changed {
+        if let Some(changed) = &mut self.dirty_rows {
             changed.insert(key);
         }
     }
@@ -174,7 +174,7 @@ impl SessionTable {
     }
 
     /// Encodes the key and value of a session table row. A deleted row has no value.
-    pub(super) fn row(&self, (session, sequence): RowKey) -> (Vec<u8>, Option<Vec<u8>>) {
+    pub(super) fn encode_row(&self, (session, sequence): RowKey) -> (Vec<u8>, Option<Vec<u8>>) {
         let mut key = session.to_bytes().to_vec();
         let value = if let Some(sequence) = sequence {
             key.extend(sequence.to_le_bytes());

@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::clock::VirtualClock;
 use super::disk::Disk;
-use super::ledger::{AppliedHistory, RecordingMachine};
+use super::history::{AppliedHistory, RecordingMachine};
 use super::network::Network;
 use super::simulation::{Simulation, Sleep, Task};
 use crate::api::config::{GroupConfig, HostConfig};
@@ -19,8 +19,8 @@ use crate::api::error::{Error, Reason};
 use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
 use crate::driver::host::Host;
-use crate::driver::hosted::SharedMachine;
 use crate::driver::server::Server;
+use crate::driver::shared_machine::SharedMachine;
 use crate::parts::{Parts, TimeoutDetector};
 
 /// The polling interval of a caller that waits for a server.
@@ -71,34 +71,34 @@ type OpenMachine<M> = Box<dyn Fn(u64) -> Result<SharedMachine<M>, Reason>>;
 
 pub(super) struct ClusterState<M> {
     pub config: ClusterConfig,
-    pub open: OpenMachine<M>,
+    pub open_machine: OpenMachine<M>,
     pub network: Network,
-    pub seats: RefCell<BTreeMap<NodeId, SimHost<M>>>,
-    pub ledger: Rc<RefCell<AppliedHistory>>,
+    pub hosts: RefCell<BTreeMap<NodeId, SimHost<M>>>,
+    pub history: Rc<RefCell<AppliedHistory>>,
     /// The tasks that cause faults, and that end them.
-    pub faults: RefCell<Vec<Task<()>>>,
+    pub fault_tasks: RefCell<Vec<Task<()>>>,
 }
 
 /// The state of a simulated host that survives its crashes.
 pub(super) struct SimHost<M> {
     pub disk: Disk,
     pub group: GroupConfig,
-    pub process: Option<Process<M>>,
+    pub process: Option<HostProcess<M>>,
     /// Whether the host was shut down permanently.
     pub is_retired: bool,
-    /// Whether the host is a founder or lost its disk, and has not been seen able to vote since.
+    /// Whether the host started with an empty disk (as a founder or after a wipe), and is not yet known to vote.
     pub is_blank: bool,
 }
 
 /// One run of a simulated host, from start to crash.
-pub(super) struct Process<M> {
+pub(super) struct HostProcess<M> {
     host: Host,
     pub clock: VirtualClock,
     pub task: Task<Result<(), Error>>,
     /// The task that starts the server and waits for it to stop.
     supervisor: Task<()>,
     pub server: Option<Server<M>>,
-    pub ending: Option<Result<(), Error>>,
+    pub outcome: Option<Result<(), Error>>,
 }
 
 fn host_address(node: NodeId) -> Address {
@@ -124,8 +124,8 @@ impl<M: StateMachine> Cluster<M> {
         Self::bootstrap(Simulation::new(config.seed), config, Box::new(open))
     }
 
-    pub(super) fn make_empty(&self) -> M {
-        let state = (self.shared.open)(0).expect("a machine in memory opens").state;
+    pub(super) fn empty_machine(&self) -> M {
+        let state = (self.shared.open_machine)(0).expect("a machine in memory opens").state;
         Rc::into_inner(state).expect("no server shares it").into_inner()
     }
 }
@@ -151,18 +151,22 @@ impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
 }
 
 impl<M: Replicated> Cluster<M> {
-    fn bootstrap(simulation: Simulation, config: ClusterConfig, open: OpenMachine<M>) -> Self {
+    fn bootstrap(
+        simulation: Simulation,
+        config: ClusterConfig,
+        open_machine: OpenMachine<M>,
+    ) -> Self {
         let founders = (1..=config.voters).map(NodeId);
         let members = Members::new(founders.clone().map(|node| (node, host_address(node))));
         let group = GroupConfig::with_lanes(config.group, members, config.lanes);
         group.check().unwrap_or_else(|error| simulation.fail(error));
         let shared = Rc::new(ClusterState {
             config,
-            open,
+            open_machine,
             network: Network::new(&simulation),
-            seats: RefCell::default(),
-            ledger: Rc::default(),
-            faults: RefCell::default(),
+            hosts: RefCell::default(),
+            history: Rc::default(),
+            fault_tasks: RefCell::default(),
         });
         let cluster = Self { simulation, shared };
         for node in founders {
@@ -217,8 +221,8 @@ impl<M: Replicated> Cluster<M> {
 
     /// All hosts that are not retired, whether or not they run or are members.
     pub fn nodes(&self) -> Vec<NodeId> {
-        let seats = self.shared.seats.borrow();
-        seats.iter().filter(|(_, seat)| !seat.is_retired).map(|(&node, _)| node).collect()
+        let hosts = self.shared.hosts.borrow();
+        hosts.iter().filter(|(_, host)| !host.is_retired).map(|(&node, _)| node).collect()
     }
 
     /// A host's address.
@@ -274,9 +278,9 @@ impl<M: Replicated> Cluster<M> {
     /// The failure that stopped it.
     pub async fn stopped(&self, node: NodeId) -> Result<(), Error> {
         loop {
-            let ending = self.sim_host(node).process.as_ref().and_then(|it| it.ending.clone());
-            if let Some(ending) = ending {
-                return ending;
+            let outcome = self.sim_host(node).process.as_ref().and_then(|it| it.outcome.clone());
+            if let Some(outcome) = outcome {
+                return outcome;
             }
             self.sleep(POLL_INTERVAL).await;
         }
@@ -285,7 +289,7 @@ impl<M: Replicated> Cluster<M> {
     /// Kills a host. Its disk keeps a part of the write in flight.
     pub fn crash(&self, node: NodeId) {
         let process = self.sim_host(node).process.take();
-        if let Some(Process { task, supervisor, .. }) = process {
+        if let Some(HostProcess { task, supervisor, .. }) = process {
             supervisor.cancel();
             task.cancel();
         }
@@ -296,15 +300,16 @@ impl<M: Replicated> Cluster<M> {
         self.crash(node);
         let config =
             HostConfig { node, address: host_address(node), ..self.shared.config.host.clone() };
-        let (clock, mut seat) = (VirtualClock::new(&self.simulation), self.sim_host(node));
+        let (clock, mut sim_host) = (VirtualClock::new(&self.simulation), self.sim_host(node));
         let detector = TimeoutDetector::new(config.election_timeout);
         let transport = self.network().bind(&config.address);
-        let parts = Parts::new(seat.disk.open(), transport, detector, clock.clone());
+        let parts = Parts::new(sim_host.disk.open(), transport, detector, clock.clone());
         let (host, work) = Host::new(config, parts).unwrap_or_else(|it| self.simulation.fail(it));
-        let supervisor = self.spawn(self.clone().supervise(host.clone(), seat.group.clone()));
+        let supervisor = self.spawn(self.clone().supervise(host.clone(), sim_host.group.clone()));
         let task = self.spawn(work);
-        seat.process = Some(Process { host, clock, task, supervisor, server: None, ending: None });
-        seat.is_retired = false;
+        sim_host.process =
+            Some(HostProcess { host, clock, task, supervisor, server: None, outcome: None });
+        sim_host.is_retired = false;
     }
 
     /// As [`restart`](Self::restart), with another configuration of the group from now on.
@@ -316,9 +321,9 @@ impl<M: Replicated> Cluster<M> {
     /// Kills a host and empties its disk. Restart it to have the others restore it.
     pub fn wipe(&self, node: NodeId) {
         self.crash(node);
-        let mut seat = self.sim_host(node);
-        seat.disk.wipe();
-        seat.is_blank = true;
+        let mut host = self.sim_host(node);
+        host.disk.wipe();
+        host.is_blank = true;
     }
 
     /// Kills a host for good: neither the faults nor [`check`](Self::check) restart it or wait for it.
@@ -332,7 +337,7 @@ impl<M: Replicated> Cluster<M> {
         self.sim_host(node).process.iter().for_each(|process| process.task.set_paused(true));
     }
 
-    /// Lets a paused host go on.
+    /// Resumes a paused host.
     pub fn resume(&self, node: NodeId) {
         self.sim_host(node).process.iter().for_each(|process| process.task.set_paused(false));
     }
@@ -364,17 +369,17 @@ impl<M: Replicated> Cluster<M> {
 
     /// Starts a new host with the next ID and this configuration of the group, such as one with a contact.
     pub fn add_host_with(&self, group: GroupConfig) -> NodeId {
-        let node = NodeId(self.shared.seats.borrow().len() as u64 + 1);
+        let node = NodeId(self.shared.hosts.borrow().len() as u64 + 1);
         let disk = Disk::new(&self.simulation);
-        let seat = SimHost { disk, group, process: None, is_retired: false, is_blank: false };
-        self.shared.seats.borrow_mut().insert(node, seat);
+        let host = SimHost { disk, group, process: None, is_retired: false, is_blank: false };
+        self.shared.hosts.borrow_mut().insert(node, host);
         self.restart(node);
         node
     }
 
     pub(super) fn sim_host(&self, node: NodeId) -> RefMut<'_, SimHost<M>> {
-        RefMut::map(self.shared.seats.borrow_mut(), |seats| {
-            seats.get_mut(&node).unwrap_or_else(|| panic!("the cluster has no host {node}"))
+        RefMut::map(self.shared.hosts.borrow_mut(), |hosts| {
+            hosts.get_mut(&node).unwrap_or_else(|| panic!("the cluster has no host {node}"))
         })
     }
 
@@ -383,37 +388,38 @@ impl<M: Replicated> Cluster<M> {
     }
 
     pub(super) fn fail_on_defect(&self) {
-        if let Some(defect) = &self.shared.ledger.borrow().defect {
+        if let Some(defect) = &self.shared.history.borrow().first_failure {
             self.simulation.fail(defect);
         }
     }
 
     /// Starts the server and records how it stops. A crash cancels this task, so it never updates a later process.
     async fn supervise(self, host: Host, group: GroupConfig) {
-        let (node, ledger) = (host.node(), self.shared.ledger.clone());
+        let (node, history) = (host.node(), self.shared.history.clone());
         let observe = |SharedMachine { state, machine }| SharedMachine {
             state,
-            machine: Rc::new(RecordingMachine { machine, ledger }),
+            machine: Rc::new(RecordingMachine { machine, history }),
         };
-        let set = |server, ending| {
-            let mut seat = self.sim_host(node);
-            let process = seat.process.as_mut().expect("it runs");
-            (process.server, process.ending) = (server, ending);
+        let set = |server, outcome| {
+            let mut sim_host = self.sim_host(node);
+            let process = sim_host.process.as_mut().expect("it runs");
+            (process.server, process.outcome) = (server, outcome);
         };
-        let machine = (self.shared.open)(self.disk(node).id()).map(observe);
-        let ending = match host.start_with_machine(group, machine).await {
+        let machine = (self.shared.open_machine)(self.disk(node).id()).map(observe);
+        let outcome = match host.start_with_machine(group, machine).await {
             Ok(server) => {
                 set(Some(server.clone()), None);
                 server.stopped().await
             }
             Err(error) => Err(error),
         };
-        if let Err(Error::Rejected(reason @ (Reason::Restore(_) | Reason::Unreadable(_)))) = &ending
+        if let Err(Error::Rejected(reason @ (Reason::Restore(_) | Reason::Unreadable(_)))) =
+            &outcome
         {
             let defect = format!("{node} stopped: {reason}");
-            self.shared.ledger.borrow_mut().defect.get_or_insert(defect);
+            self.shared.history.borrow_mut().first_failure.get_or_insert(defect);
         }
-        set(None, Some(ending));
+        set(None, Some(outcome));
     }
 }
 

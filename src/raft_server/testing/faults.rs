@@ -75,7 +75,7 @@ impl Faults {
             (self.transfers, Cluster::inject_leader_transfer),
             (self.member_changes, Cluster::inject_member_change),
         ];
-        table.into_iter().filter_map(|(is_on, strike)| is_on.then_some(strike)).collect()
+        table.into_iter().filter_map(|(is_on, inject)| is_on.then_some(inject)).collect()
     }
 }
 
@@ -88,11 +88,11 @@ impl<M: Replicated> Cluster<M> {
             loop {
                 cluster.sleep(cluster.random_duration(2)).await;
                 cluster.restart_stopped();
-                let strike = cluster.simulation.choose(faults.injectors());
-                if let (Some(strike), Some(node)) =
-                    (strike, cluster.simulation.choose(cluster.nodes()))
+                let inject = cluster.simulation.choose(faults.injectors());
+                if let (Some(inject), Some(node)) =
+                    (inject, cluster.simulation.choose(cluster.nodes()))
                 {
-                    strike(&cluster, node);
+                    inject(&cluster, node);
                 }
             }
         });
@@ -101,7 +101,7 @@ impl<M: Replicated> Cluster<M> {
     /// Ends all faults, also those that the test caused itself: the network and the disks work, and every host that is
     /// not retired runs.
     pub fn end_faults(&self) {
-        self.shared.faults.take().into_iter().for_each(super::Task::cancel);
+        self.shared.fault_tasks.take().into_iter().for_each(super::Task::cancel);
         self.heal();
         self.network().set_conditions(Conditions::default());
         for node in self.nodes() {
@@ -116,8 +116,8 @@ impl<M: Replicated> Cluster<M> {
     /// damage, which means a bug or damage that the test caused.
     pub(super) fn restart_stopped(&self) {
         for node in self.nodes() {
-            let ending = self.sim_host(node).process.as_ref().and_then(|it| it.ending.clone());
-            match ending.as_ref().map(|ending| ending.as_ref().map_err(Error::reason)) {
+            let outcome = self.sim_host(node).process.as_ref().and_then(|it| it.outcome.clone());
+            match outcome.as_ref().map(|outcome| outcome.as_ref().map_err(Error::reason)) {
                 None => {}
                 Some(
                     Ok(()) | Err(Reason::NotAMember | Reason::Storage(StorageError::Io { .. })),
@@ -187,10 +187,10 @@ impl<M: Replicated> Cluster<M> {
     fn inject_wipe(&self, node: NodeId) {
         let config = &self.shared.config;
         let mut is_survivable = config.voters >= VOTERS_MIN;
-        for (&other, seat) in self.shared.seats.borrow_mut().iter_mut() {
-            seat.is_blank &= !seat.disk.has_voting_state(config.group);
+        for (&other, host) in self.shared.hosts.borrow_mut().iter_mut() {
+            host.is_blank &= !host.disk.has_voting_state(config.group);
             // A voter that has lost its disk needs a response from every other voter to recover.
-            is_survivable &= other == node || !(seat.is_blank || seat.is_retired);
+            is_survivable &= other == node || !(host.is_blank || host.is_retired);
         }
         if is_survivable && self.disk(node).has_voting_state(config.group) {
             self.wipe(node);
@@ -260,7 +260,7 @@ impl<M: Replicated> Cluster<M> {
 
     fn spawn_fault(&self, future: impl Future<Output = ()> + 'static) {
         let task = self.spawn(future);
-        self.shared.faults.borrow_mut().push(task);
+        self.shared.fault_tasks.borrow_mut().push(task);
     }
 
     fn random_duration(&self, count: u32) -> Duration {

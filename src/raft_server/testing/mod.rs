@@ -51,10 +51,10 @@ mod clock;
 mod cluster;
 mod disk;
 mod faults;
-mod ledger;
+mod final_check;
+mod history;
 mod network;
 mod simulation;
-mod verdict;
 
 pub use clock::VirtualClock;
 pub use cluster::{Cluster, ClusterConfig};

@@ -154,7 +154,7 @@ impl NetworkState {
         endpoint.set_alarm(simulation);
     }
 
-    /// Tells `to` that its connection to `lost` broke.
+    /// Notifies the endpoint `to` that its connection to the address `lost` broke.
     fn report_disconnect(&mut self, simulation: &Simulation, lost: &Address, to: &Address) {
         if !self.is_link_blocked(lost, to) {
             self.schedule_arrival(simulation, lost, to, Arrival::Disconnected(lost.clone()), false);

@@ -126,9 +126,9 @@ impl Simulation {
     /// With the seed, if the future hangs: it passes the time limit, or nothing is left that could wake it.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let (mut future, waker) = (pin!(future), self.waker(MAIN_TASK));
-        let (began, limit) = (self.elapsed(), self.executor.time_limit.get());
+        let (started, limit) = (self.elapsed(), self.executor.time_limit.get());
         let (mut ready, mut busy_rounds) = (Vec::new(), 0);
-        let mut witness = SeedReporter(Some(self));
+        let mut reporter = SeedReporter(Some(self));
         waker.wake_by_ref();
         loop {
             self.take_woken(&mut ready);
@@ -149,21 +149,21 @@ impl Simulation {
             // Advance time after each round, so that effects are later than their causes and timestamps order a history.
             self.executor.now.set(self.now() + Micros(u64::from(!ready.is_empty())));
             if let Poll::Ready(output) = output {
-                witness.0 = None;
+                reporter.0 = None;
                 return output;
             }
             busy_rounds += 1;
             if busy_rounds > BUSY_ROUNDS_MAX {
                 self.fail("the test hangs: its tasks are busy, and never wait");
             }
-            if self.elapsed().saturating_sub(began) > limit {
+            if self.elapsed().saturating_sub(started) > limit {
                 self.fail(format_args!("the test hangs: it has not ended after {limit:?}"));
             }
         }
     }
 
-    pub(super) fn fail(&self, what: impl fmt::Display) -> ! {
-        panic!("seed {}: {what}", self.seed())
+    pub(super) fn fail(&self, message: impl fmt::Display) -> ! {
+        panic!("seed {}: {message}", self.seed())
     }
 
     pub(crate) fn now(&self) -> Time {

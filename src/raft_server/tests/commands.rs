@@ -53,8 +53,8 @@ fn enqueue_waits_until_no_other_lane_can_put_anything_before_it() {
     let cluster = Cluster::with_config(config, Store::default);
     cluster.block_on(async {
         let server = cluster.settle().await.remove(0);
-        drop_messages(&cluster, |_, note| {
-            matches!(note, HostMsg::Group { body: GroupMsg::Raft { lane: 2, .. }, .. })
+        drop_messages(&cluster, |_, message| {
+            matches!(message, HostMsg::Group { body: GroupMsg::Raft { lane: 2, .. }, .. })
         });
         let committed = status(&cluster, N1).await.lanes[0].commit_index;
         let mut call = pin!(server.enqueue("kx"));
@@ -97,10 +97,10 @@ fn no_call_on_any_member_waits_for_a_heartbeat() {
         for pause in [15 * SECOND, Duration::ZERO, 30 * MILLISECOND] {
             for server in &servers {
                 cluster.sleep(pause).await;
-                let began = cluster.simulation().elapsed();
+                let started = cluster.simulation().elapsed();
                 server.submit("kx").await.unwrap();
                 server.read_barrier().await.unwrap();
-                let taken = cluster.simulation().elapsed().saturating_sub(began);
+                let taken = cluster.simulation().elapsed().saturating_sub(started);
                 assert!(taken < 25 * MILLISECOND, "{server:?} took {taken:?}");
             }
         }

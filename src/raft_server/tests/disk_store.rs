@@ -24,22 +24,22 @@ pub(super) struct CommittedState {
 
 /// The simulated storage that survives a state machine's crashes.
 #[derive(Default)]
-pub(super) struct Device {
+pub(super) struct SimDevice {
     /// The last durable commit, and those after it.
     pub commits: RefCell<Vec<CommittedState>>,
     /// The snapshots that have not been dropped since the last restart.
     pub snapshots: RefCell<BTreeSet<SnapshotId>>,
     /// The number of commands executed since the last restart.
-    pub executed: Cell<u64>,
+    pub executed_count: Cell<u64>,
     /// The name of the operation that is made to fail.
-    pub failing: Cell<&'static str>,
-    pub hanging: Cell<&'static str>,
+    pub failing_op: Cell<&'static str>,
+    pub hanging_op: Cell<&'static str>,
 }
 
 #[derive(Clone)]
 pub(super) struct DiskStore {
     simulation: Simulation,
-    pub device: Rc<Device>,
+    pub device: Rc<SimDevice>,
     /// The last committed state, which queries see.
     pub committed: CommittedState,
     uncommitted: CommittedState,
@@ -48,7 +48,7 @@ pub(super) struct DiskStore {
 pub(super) struct Reader(DiskStore, Vec<Vec<u8>>);
 
 pub(super) fn disk_cluster(config: ClusterConfig) -> DiskCluster {
-    let devices = RefCell::new(BTreeMap::<u64, Rc<Device>>::new());
+    let devices = RefCell::new(BTreeMap::<u64, Rc<SimDevice>>::new());
     Cluster::on_disk(config, move |simulation, disk| {
         let device = devices.borrow_mut().entry(disk).or_default().clone();
         Sessions::open(DiskStore::open(simulation, device))
@@ -57,17 +57,17 @@ pub(super) fn disk_cluster(config: ClusterConfig) -> DiskCluster {
 
 impl DiskStore {
     /// Opens the store at a random commit since the last sync, as after a crash.
-    pub(super) fn open(simulation: &Simulation, device: Rc<Device>) -> Self {
+    pub(super) fn open(simulation: &Simulation, device: Rc<SimDevice>) -> Self {
         let mut random = fastrand::Rng::with_seed(simulation.random(u64::MAX));
         let uncommitted = random.choice(device.commits.take()).unwrap_or_default();
         device.commits.replace(vec![uncommitted.clone()]);
         device.snapshots.take();
-        device.executed.take();
+        device.executed_count.take();
         Self { simulation: simulation.clone(), device, committed: uncommitted.clone(), uncommitted }
     }
 
     fn check_failure(&self, operation: &str) -> Result<(), BoxError> {
-        if self.device.failing.get() == operation {
+        if self.device.failing_op.get() == operation {
             Err(format!("{operation} fails").into())
         } else {
             Ok(())
@@ -77,12 +77,12 @@ impl DiskStore {
     fn simulate_io(
         &self,
         operation: &'static str,
-    ) -> impl Future<Output = Result<Rc<Device>, BoxError>> + use<> {
+    ) -> impl Future<Output = Result<Rc<SimDevice>, BoxError>> + use<> {
         let (simulation, device, checked) =
             (self.simulation.clone(), self.device.clone(), self.check_failure(operation));
         async move {
             simulation.sleep(MILLISECOND * (1 << simulation.random(7))).await;
-            while device.hanging.get() == operation {
+            while device.hanging_op.get() == operation {
                 simulation.sleep(100 * MILLISECOND).await;
             }
             checked.map(|()| device)
@@ -103,7 +103,7 @@ impl DiskStateMachine for DiskStore {
     fn apply(&mut self, command: &[u8], position: Position) -> Result<usize, BoxError> {
         self.check_failure("apply")?;
         assert!(position.index > self.committed.applied);
-        self.device.executed.update(|count| count + 1);
+        self.device.executed_count.update(|count| count + 1);
         Ok(if command[0] == 0 { 0 } else { self.uncommitted.store.apply(command, position) })
     }
 

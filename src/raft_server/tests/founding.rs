@@ -1,4 +1,4 @@
-//! Servers with empty storage: when they found a group, and when they must not.
+//! Tests when servers with empty storage create a group, and when they must not.
 
 use futures_lite::future;
 use sunstar_base::NodeId;
@@ -20,8 +20,8 @@ fn bootstrap(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
 
 /// Drops each frame that contains a Raft message for which `is_dropped(destination, lane, body)` is true.
 fn drop_raft_messages(cluster: &Cluster<Store>, is_dropped: fn(&str, u16, &MessageBody) -> bool) {
-    drop_messages(cluster, move |to, note| {
-        let HostMsg::Group { body: GroupMsg::Raft { lane, message }, .. } = note else {
+    drop_messages(cluster, move |to, msg| {
+        let HostMsg::Group { body: GroupMsg::Raft { lane, message }, .. } = msg else {
             return false;
         };
         is_dropped(to, *lane, &message.body)

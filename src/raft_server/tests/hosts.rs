@@ -12,7 +12,7 @@ use super::{
     on_one_cluster, on_unchecked_clusters, run_on_clusters, status,
 };
 use crate::parts::Transport;
-use crate::protocol::frame::{Frame, HostMsg, Sender};
+use crate::protocol::frame::{Frame, HostMsg, SenderInfo};
 use crate::testing::{Cluster, ClusterConfig};
 use crate::{ConfigError, Error, GroupConfig, Reason, Server};
 
@@ -48,8 +48,8 @@ fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
         assert_eq!(led, [333; 3]);
         let pings = Rc::new(Cell::new(0));
         let seen = pings.clone();
-        drop_messages(cluster, move |_, note| {
-            assert!(is_ping_or_pong(note), "{note:?}");
+        drop_messages(cluster, move |_, message| {
+            assert!(is_ping_or_pong(message), "{message:?}");
             seen.update(|count| count + 1);
             false
         });
@@ -77,14 +77,14 @@ fn a_wiped_host_fetches_the_snapshots_of_many_groups_without_long_pauses() {
         cluster.sleep(5 * SECOND).await;
         cluster.wipe(N3);
         cluster.restart(N3);
-        let (host, began) = (cluster.host(N3).unwrap(), cluster.simulation().elapsed());
+        let (host, started) = (cluster.host(N3).unwrap(), cluster.simulation().elapsed());
         let join = |group| GroupConfig::join(GroupId(group), [cluster.address(N1)]);
         for start in (1..=100).map(|it| host.start(join(it), Store::default)).collect::<Vec<_>>() {
             let server = start.await.unwrap();
             server.ready().await.unwrap();
             assert_eq!(server.status().await.unwrap().snapshot, 1);
         }
-        let taken = cluster.simulation().elapsed().saturating_sub(began);
+        let taken = cluster.simulation().elapsed().saturating_sub(started);
         assert!(taken < 5 * SECOND, "{taken:?}");
     });
 }
@@ -125,7 +125,7 @@ fn a_host_that_stops_finishes_its_calls_and_hands_over_without_a_timeout() {
     run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         cluster.sleep(15 * SECOND).await;
-        let (leader, began) = (cluster.server(N1).await, cluster.simulation().elapsed());
+        let (leader, started) = (cluster.server(N1).await, cluster.simulation().elapsed());
         assert_eq!(status(cluster, N2).await.leader(), Some(N1));
         let (before, stop, after) =
             (leader.submit("kx"), leader.host().stop(), leader.submit("kx"));
@@ -133,7 +133,7 @@ fn a_host_that_stops_finishes_its_calls_and_hands_over_without_a_timeout() {
         assert_rejected!(after.await, Reason::Stopped);
         stop.await.unwrap();
         assert_eq!(cluster.server(N3).await.submit("kx").await.unwrap(), 2);
-        let taken = cluster.simulation().elapsed().saturating_sub(began);
+        let taken = cluster.simulation().elapsed().saturating_sub(started);
         assert!(taken < 300 * MILLISECOND, "{taken:?}");
         leader.stopped().await.unwrap();
     });
@@ -159,15 +159,15 @@ fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
     run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         cluster.network().set_filter(|_, _| true);
-        let mut stranger = cluster.network().bind("stranger");
+        let mut outsider = cluster.network().bind("stranger");
         for (from, to) in [(N1, N1), (N2, N3), (N2, N1)] {
             let mut frame = Vec::new();
-            let sender = Sender { node: from, life: 1, address: "stranger" };
+            let sender = SenderInfo { node: from, boot_id: 1, address: "stranger" };
             Frame::encode_head(&sender, Some(to), &mut frame);
             HostMsg::Ping(None).encode(GROUP, &mut frame);
             HostMsg::NotRunning.encode(GROUP, &mut frame);
             (0..=frame.len())
-                .for_each(|end| stranger.send(&cluster.address(N1), frame[..end].to_vec()));
+                .for_each(|end| outsider.send(&cluster.address(N1), frame[..end].to_vec()));
         }
         cluster.sleep(SECOND).await;
         assert_eq!(status(cluster, N1).await.unreachable, []);

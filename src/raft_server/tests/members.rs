@@ -40,8 +40,8 @@ fn the_members_that_leave_can_be_switched_off_when_the_change_returns() {
             if let Some(load) = load {
                 load.await;
             }
-            let leavers = cluster.nodes().into_iter().filter(|it| !nodes.contains(it));
-            leavers.for_each(|it| cluster.retire(it));
+            let removed = cluster.nodes().into_iter().filter(|it| !nodes.contains(it));
+            removed.for_each(|it| cluster.retire(it));
             cluster.sleep(3 * SECOND).await;
             assert_eq!(cluster.server(nodes[2]).await.submit("f").await.unwrap(), 600);
             assert_eq!(status(cluster, nodes[2]).await.members, members);
@@ -154,17 +154,17 @@ fn a_removed_member_learns_it_falls_silent_and_can_come_back() {
             cluster.end_faults();
             reach_phase(cluster, N1, Phase::Removed).await;
             cluster.sleep(15 * SECOND).await;
-            let notes = Rc::new(Cell::new(0));
-            let seen = notes.clone();
-            drop_messages(cluster, move |_, note| {
-                seen.update(|count| count + u32::from(!is_ping_or_pong(note)));
+            let message_count = Rc::new(Cell::new(0));
+            let seen = message_count.clone();
+            drop_messages(cluster, move |_, message| {
+                seen.update(|count| count + u32::from(!is_ping_or_pong(message)));
                 false
             });
             let removed = cluster.server(N1).await;
             assert_rejected!(removed.submit("kx").await, Reason::NotAMember);
             assert_rejected!(removed.read_barrier().await, Reason::NotAMember);
             cluster.sleep(10 * SECOND).await;
-            assert_eq!(notes.get(), 0);
+            assert_eq!(message_count.get(), 0);
             cluster.server(N2).await.add_voter(N1, cluster.address(N1)).await.unwrap();
             reach_phase(cluster, N1, Phase::Serving).await;
             assert_eq!(removed.submit("f").await.unwrap(), 600);
@@ -272,8 +272,8 @@ fn an_invalid_change_is_rejected() {
         assert!(matches!(error(server.transfer_lane(3, N1).await), ConfigError::NoSuchLane { .. }));
         let shared = server.add_voter(N2, cluster.address(N1)).await;
         assert!(matches!(error(shared), ConfigError::SharedAddress { .. }));
-        let crowd = server.change_members(cluster.members((1..10_000).map(NodeId))).await;
-        assert!(matches!(error(crowd), ConfigError::TooManyMembers { .. }));
+        let too_many = server.change_members(cluster.members((1..10_000).map(NodeId))).await;
+        assert!(matches!(error(too_many), ConfigError::TooManyMembers { .. }));
         assert_eq!(status(cluster, N1).await.members, cluster.members([N1]));
     });
 }

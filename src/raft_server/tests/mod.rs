@@ -10,22 +10,22 @@ macro_rules! assert_rejected {
     }};
 }
 
+mod bug_detection;
 mod commands;
 mod disk_store;
 mod founding;
-mod hardships;
 mod hosts;
+mod lasting_faults;
 mod members;
+mod monitoring;
 mod moves;
 mod on_disk;
-mod oversight;
+mod random_faults;
 mod salvage;
 mod sessions;
 mod slow_machine;
 mod snapshots;
 mod store;
-mod storms;
-mod verdicts;
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ use sunstar_base::{GroupId, NodeId, Time};
 
 use self::store::Store;
 use crate::parts::{Parts, TimeoutDetector};
-use crate::protocol::assembly::Reassembler;
 use crate::protocol::frame::{Frame, HostMsg};
+use crate::protocol::reassembly::Reassembler;
 use crate::testing::{Cluster, ClusterConfig, Disk, VirtualClock};
 use crate::{Error, Host, HostConfig, Metrics, Phase, Reason, Replicated, Status};
 
@@ -135,21 +135,21 @@ fn drop_messages<M: Replicated>(
     let trace = std::env::var("SUNSTAR_RAFT_SERVER_TRACE").map(|_| cluster.simulation().clone());
     let mut assembly = Reassembler::default();
     cluster.network().set_filter(move |to, frame| {
-        let Frame { sender, mut notes, .. } = Frame::decode(frame).expect("a host's own frame");
+        let Frame { sender, mut messages, .. } = Frame::decode(frame).expect("a host's own frame");
         // A fragmented message is passed to the filter with its last fragment.
-        let whole = notes.iter().find_map(|(_, note)| {
-            let HostMsg::Fragment(piece) = note else { return None };
-            assembly.add(Time(0), sender.life, piece)
+        let whole = messages.iter().find_map(|(_, message)| {
+            let HostMsg::Fragment(piece) = message else { return None };
+            assembly.add(Time(0), sender.boot_id, piece)
         });
         if let Some(whole) = &whole {
-            notes.extend(Frame::decode_messages(whole).expect("a host's own note"));
+            messages.extend(Frame::decode_messages(whole).expect("a host's own note"));
         }
         if let Ok(simulation) = &trace {
-            for (_, note) in notes.iter().filter(|it| !is_ping_or_pong(&it.1)) {
-                eprintln!("{:?} {} to {to}: {note:?}", simulation.elapsed(), sender.node);
+            for (_, message) in messages.iter().filter(|it| !is_ping_or_pong(&it.1)) {
+                eprintln!("{:?} {} to {to}: {message:?}", simulation.elapsed(), sender.node);
             }
         }
-        !notes.iter().any(|(_, note)| is_dropped(to.as_str(), note))
+        !messages.iter().any(|(_, message)| is_dropped(to.as_str(), message))
     });
 }
 
@@ -161,8 +161,8 @@ fn rejection<T: std::fmt::Debug>(result: Result<T, Error>) -> Reason {
     }
 }
 
-fn seed_range(usual: std::ops::Range<u64>) -> std::ops::Range<u64> {
-    let Ok(range) = std::env::var("SUNSTAR_RAFT_SERVER_SEEDS") else { return usual };
+fn seed_range(default: std::ops::Range<u64>) -> std::ops::Range<u64> {
+    let Ok(range) = std::env::var("SUNSTAR_RAFT_SERVER_SEEDS") else { return default };
     let (from, to) = range.split_once("..").expect("SUNSTAR_RAFT_SERVER_SEEDS=from..to");
     from.parse().expect("a seed")..to.parse().expect("a seed")
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::disk_store::{Device, DiskCluster, DiskStore, disk_cluster};
+use super::disk_store::{DiskCluster, DiskStore, SimDevice, disk_cluster};
 use super::store::Store;
 use super::{
     GROUP, N1, N2, N3, SECOND, drop_messages, fill_and_settle, fill_log, metrics,
@@ -24,7 +24,7 @@ fn on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
     }
 }
 
-async fn disk_of(cluster: &DiskCluster, node: NodeId) -> Rc<Device> {
+async fn disk_of(cluster: &DiskCluster, node: NodeId) -> Rc<SimDevice> {
     cluster.server(node).await.read_stale(|it| it.device.clone())
 }
 
@@ -37,10 +37,10 @@ async fn list_length(cluster: &DiskCluster, node: NodeId) -> usize {
 /// Restarts a member while its on-disk state machine is ahead of the snapshot position that its host stored.
 async fn restart_with_machine_ahead(cluster: &DiskCluster, node: NodeId) {
     let device = disk_of(cluster, node).await;
-    device.hanging.set("sync");
+    device.hanging_op.set("sync");
     fill_log(cluster, node).await;
     device.commits.replace_with(|commits| commits.pop().into_iter().collect());
-    device.hanging.take();
+    device.hanging_op.take();
     cluster.restart(node);
 }
 
@@ -50,7 +50,7 @@ fn a_restart_executes_only_what_the_machine_lacks() {
         restart_with_machine_ahead(cluster, N2).await;
         cluster.server(N2).await.submit("fx").await.unwrap();
         assert_eq!(list_length(cluster, N2).await, 1201);
-        assert_eq!(disk_of(cluster, N2).await.executed.get(), 1);
+        assert_eq!(disk_of(cluster, N2).await.executed_count.get(), 1);
         assert_eq!(metrics(cluster, N2).await.snapshots_installed, 0);
     });
 }
@@ -77,7 +77,7 @@ fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
         cluster.crash(N2);
         cluster.restart(N3);
         assert_eq!(list_length(cluster, N3).await, 1800);
-        assert_eq!(disk_of(cluster, N3).await.executed.get(), 0);
+        assert_eq!(disk_of(cluster, N3).await.executed_count.get(), 0);
     });
 }
 
@@ -87,7 +87,7 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
         on_disk_clusters(async |cluster| {
             let joiner = cluster.add_host();
             for node in cluster.nodes() {
-                disk_of(cluster, node).await.hanging.set(step);
+                disk_of(cluster, node).await.hanging_op.set(step);
             }
             cluster.server(N1).await.add_learner(joiner, cluster.address(joiner)).await.unwrap();
             for _ in 0..3 {
@@ -95,7 +95,7 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
                 fill_log(cluster, N1).await;
             }
             for node in cluster.nodes() {
-                disk_of(cluster, node).await.hanging.take();
+                disk_of(cluster, node).await.hanging_op.take();
             }
             assert_eq!(list_length(cluster, joiner).await, 2400);
             assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1, "{step}");
@@ -111,13 +111,13 @@ fn the_log_kept_for_a_joiner_respects_its_limit() {
     cluster.block_on(async {
         fill_log(&cluster, N1).await;
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        disk_of(&cluster, joiner).await.hanging.set("write");
+        disk_of(&cluster, joiner).await.hanging_op.set("write");
         for _ in 0..12 {
             cluster.sleep(SECOND).await;
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             assert!(metrics(&cluster, N1).await.log_bytes < 6 << 20);
         }
-        disk_of(&cluster, joiner).await.hanging.take();
+        disk_of(&cluster, joiner).await.hanging_op.take();
         assert_eq!(list_length(&cluster, joiner).await, 600);
     });
 }
@@ -127,14 +127,14 @@ fn writes_during_a_transfer_are_spilled_and_reach_the_joiner() {
     on_disk_clusters(async |cluster| {
         cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        disk_of(cluster, joiner).await.hanging.set("write");
+        disk_of(cluster, joiner).await.hanging_op.set("write");
         for _ in 0..30 {
             cluster.sleep(SECOND).await;
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             cluster.server(N1).await.submit("fx").await.unwrap();
             assert!(metrics(cluster, N1).await.log_bytes < 12 << 20);
         }
-        disk_of(cluster, joiner).await.hanging.take();
+        disk_of(cluster, joiner).await.hanging_op.take();
         assert_eq!(list_length(cluster, joiner).await, 630);
         assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1);
     });
@@ -148,7 +148,7 @@ fn an_idle_leader_drops_the_spills_of_a_joiner_that_has_died() {
         cluster.sleep(5 * SECOND).await;
         let users = cluster.disk(N1).ref_count();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        disk_of(&cluster, joiner).await.hanging.set("write");
+        disk_of(&cluster, joiner).await.hanging_op.set("write");
         for _ in 0..12 {
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             cluster.sleep(SECOND).await;
@@ -168,7 +168,7 @@ fn a_snapshot_that_fails_is_dropped_and_tried_again() {
             cluster.restart(N3);
             for (failing, applied) in [(step, 0), ("drop", 60)] {
                 for node in cluster.nodes() {
-                    disk_of(cluster, node).await.failing.set(failing);
+                    disk_of(cluster, node).await.failing_op.set(failing);
                 }
                 cluster.sleep(25 * SECOND).await;
                 assert_eq!(status(cluster, N3).await.applied, applied, "{step}");
@@ -189,11 +189,11 @@ fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
                 cluster.restart(N3);
             }
             let device = disk_of(cluster, N3).await;
-            device.failing.set(step);
+            device.failing_op.set(step);
             fill_log(cluster, N1).await;
             let stopped = cluster.stopped(N3).await;
             assert_rejected!(stopped, Reason::Machine(text) if text.contains(step));
-            device.failing.take();
+            device.failing_op.take();
             cluster.restart(N3);
             assert_eq!(list_length(cluster, N3).await, 1200, "{step}");
         });
@@ -203,7 +203,7 @@ fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
 #[test]
 fn a_machine_whose_sync_hangs_keeps_a_bounded_log() {
     on_disk_clusters(async |cluster| {
-        disk_of(cluster, N1).await.hanging.set("sync");
+        disk_of(cluster, N1).await.hanging_op.set("sync");
         for _ in 0..120 {
             cluster.server(N2).await.submit(vec![0; 1 << 20]).await.unwrap();
         }
@@ -218,8 +218,8 @@ fn a_member_that_cannot_merge_or_apply_takes_a_bounded_backlog() {
         let learner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
         cluster.sleep(15 * SECOND).await;
         cluster.cut(N2, learner);
-        drop_messages(&cluster, |_, note| {
-            matches!(note, HostMsg::Group { body: GroupMsg::SnapshotOffer { .. }, .. })
+        drop_messages(&cluster, |_, message| {
+            matches!(message, HostMsg::Group { body: GroupMsg::SnapshotOffer { .. }, .. })
         });
         for _ in 0..60 {
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
@@ -237,7 +237,7 @@ fn migration_to_disk_works_and_a_foreign_machine_is_rejected() {
         let start = |device| {
             host.start_on_disk(config.clone(), DiskStore::open(cluster.simulation(), device))
         };
-        let device = Rc::<Device>::default();
+        let device = Rc::<SimDevice>::default();
         for length in [601, 602] {
             let server = start(device.clone()).await.unwrap();
             assert_eq!(server.submit("fx").await.unwrap(), length);

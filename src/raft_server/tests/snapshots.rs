@@ -48,8 +48,8 @@ fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
         let cluster = Cluster::with_config(config, RecordMachine::default);
         let last_chunk = Rc::new(Cell::new(0));
         let seen = last_chunk.clone();
-        drop_messages(&cluster, move |_, note| {
-            if let HostMsg::Group { body: GroupMsg::Chunk { sequence, .. }, .. } = note {
+        drop_messages(&cluster, move |_, message| {
+            if let HostMsg::Group { body: GroupMsg::Chunk { sequence, .. }, .. } = message {
                 seen.update(|last| last.max(*sequence));
             }
             false

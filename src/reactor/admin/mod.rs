@@ -1,6 +1,6 @@
 //! Admin requests that query or change a group's membership.
 //!
-//! Owns the requests that await another node ([`Administration`]). `requests` forwards and answers them. `members` and
+//! Owns the requests that await another node ([`AdminRequests`]). `requests` forwards and answers them. `members` and
 //! `master` decide them.
 //!
 //! ```text
@@ -29,7 +29,7 @@ pub(crate) enum Caller {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RequestKind {
     Group,
     Placement,
 }
@@ -38,14 +38,14 @@ pub(crate) enum Kind {
 pub(crate) struct LeaderRequest {
     pub(crate) ticket: u64,
     pub(crate) group: GroupId,
-    pub(crate) kind: Kind,
+    pub(crate) kind: RequestKind,
     /// Whether the request is read-only, so that it can safely be failed even after it was forwarded.
     pub(crate) is_read_only: bool,
 }
 
 /// The admin requests that await another node's reply, and the answers that are ready to emit.
 #[derive(Debug, Default)]
-pub(crate) struct Administration {
+pub(crate) struct AdminRequests {
     /// Requests sent to leaders, by number, each with the node that it went to.
     in_flight: VecMap<u64, (NodeId, LeaderRequest)>,
     /// The last request ID. It starts at a random value, because a reply may arrive for a request made before a restart.
@@ -56,7 +56,7 @@ pub(crate) struct Administration {
     unanswered: Vec<u64>,
 }
 
-impl Administration {
+impl AdminRequests {
     /// Creates an empty state. `seed` must differ at each start of the process.
     pub(crate) fn new(seed: u64) -> Self {
         let last_request_id = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;

@@ -6,7 +6,7 @@ use sunstar_base::{GroupId, NodeId, Term};
 use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
-use super::{Administration, Caller, Kind, LeaderRequest};
+use super::{AdminRequests, Caller, LeaderRequest, RequestKind};
 use crate::core::Core;
 use crate::effects::{AdminAnswer, AdminOutcome};
 use crate::host::Host;
@@ -16,16 +16,16 @@ use crate::messages::master::PlacementAnswer;
 /// The maximum number of forwarded requests in flight. Beyond it the oldest is dropped, and its sender times out.
 const IN_FLIGHT_MAX: usize = 256;
 
-impl Administration {
+impl AdminRequests {
     /// Passes a leader's reply on to the administrator who asked.
     pub(crate) fn handle_reply(&mut self, core: &mut Core, request: u64, body: &[u8]) {
-        let Some((_, question)) = self.in_flight.remove(&request) else { return };
-        let LeaderRequest { ticket, group, kind, .. } = question;
+        let Some((_, pending)) = self.in_flight.remove(&request) else { return };
+        let LeaderRequest { ticket, group, kind, .. } = pending;
         match kind {
-            Kind::Group => {
+            RequestKind::Group => {
                 self.answer_group(core, Caller::Local(ticket), group, parse_answer(body));
             }
-            Kind::Placement => self.answer_local_placement(core, ticket, parse_answer(body)),
+            RequestKind::Placement => self.answer_local_placement(core, ticket, parse_answer(body)),
         }
     }
 
@@ -36,8 +36,10 @@ impl Administration {
             let refusal = leader_unreachable(node, group);
             match kind {
                 _ if !is_read_only => self.unanswered.push(ticket),
-                Kind::Group => self.answer_group(core, Caller::Local(ticket), group, Err(refusal)),
-                Kind::Placement => self.answer_local_placement(core, ticket, Err(refusal)),
+                RequestKind::Group => {
+                    self.answer_group(core, Caller::Local(ticket), group, Err(refusal))
+                }
+                RequestKind::Placement => self.answer_local_placement(core, ticket, Err(refusal)),
             }
         }
     }
@@ -46,10 +48,10 @@ impl Administration {
     pub(crate) fn ask_leader(
         &mut self,
         host: &mut Host,
-        question: LeaderRequest,
+        pending: LeaderRequest,
         operation: &impl Serialize,
     ) -> Result<(), GroupRefusal> {
-        let group = question.group;
+        let group = pending.group;
         let known = host.core.known_leader(group).ok_or_else(|| unknown_group(group))?;
         let replica = host.index_of(group).and_then(|i| host.replicas[i].raft.leader());
         let leader = replica.unwrap_or(known);
@@ -65,7 +67,7 @@ impl Administration {
         if !host.core.peers.send_body(leader, group, Term(0), &message) {
             return Err(leader_unreachable(leader, group));
         }
-        self.in_flight.insert(request, (leader, question));
+        self.in_flight.insert(request, (leader, pending));
         if self.in_flight.len() > IN_FLIGHT_MAX {
             self.in_flight.pop_first();
         }
@@ -75,11 +77,11 @@ impl Administration {
     pub(crate) fn answer_group(
         &mut self,
         core: &mut Core,
-        asker: Caller,
+        caller: Caller,
         group: GroupId,
         answer: GroupAnswer,
     ) {
-        match asker {
+        match caller {
             Caller::Local(ticket) => {
                 let lost = |refusal: &GroupRefusal| refusal.reason == GroupError::NoLeader;
                 if answer.as_ref().is_err_and(lost) {
@@ -96,10 +98,10 @@ impl Administration {
     pub(crate) fn answer_placement(
         &mut self,
         core: &mut Core,
-        asker: Caller,
+        caller: Caller,
         answer: PlacementAnswer,
     ) {
-        match asker {
+        match caller {
             Caller::Local(ticket) => self.answer_local_placement(core, ticket, answer),
             Caller::Node(node, request) => send_answer(core, node, META, request, &answer),
         }

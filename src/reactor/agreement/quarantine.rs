@@ -35,8 +35,8 @@ use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::agreement::Quarantine;
-use crate::state::agreement::hashes::HashVerdict;
-use crate::state::snapshots::Install;
+use crate::state::agreement::hashes::HashComparison;
+use crate::state::snapshots::PendingInstall;
 
 /// The number of election timeouts without a leader after which a quarantined replica campaigns. Any healthy replica
 /// that can win has won within that time.
@@ -49,14 +49,14 @@ impl Replica {
             return false;
         }
         let (term, last) = (self.raft.term(), self.last_known_index());
-        let news = self.is_leader() && self.divergence.hashes.has_uncompared(term, last);
-        self.is_hosted() && (news || self.is_quarantined())
+        let has_new_entries = self.is_leader() && self.divergence.hashes.has_uncompared(term, last);
+        self.is_hosted() && (has_new_entries || self.is_quarantined())
     }
 
     /// Requests all members' state hashes, or continues the repair if quarantined. Returns whether to call again.
     fn compare_hashes(&mut self, core: &mut Core, now: Time) -> bool {
         if self.is_quarantined() {
-            self.try_to_heal(core, now);
+            self.try_repair(core, now);
             return true;
         }
         if !self.is_leader() || !self.is_hosted() {
@@ -67,10 +67,10 @@ impl Replica {
         let others: Vec<NodeId> =
             members.filter(|&node| node != own && core.peers.is_up(node)).collect();
         let (term, last) = (self.raft.term(), self.last_known_index());
-        let Some((index, unheard)) = self.divergence.hashes.poll(term, last, &others) else {
+        let Some((index, pending)) = self.divergence.hashes.poll(term, last, &others) else {
             return false;
         };
-        for member in unheard {
+        for member in pending {
             self.send_state_message(core, member, HashMessage::Ask { index });
         }
         self.record_own_hash(core, now, index);
@@ -119,7 +119,7 @@ impl Replica {
         match message {
             HashMessage::Ask { index } if from_leader => self.record_own_hash(core, now, index),
             HashMessage::Verdict { index, hash } if from_leader => {
-                self.on_majority(core, now, from, index, hash);
+                self.handle_majority_hash(core, now, from, index, hash);
             }
             HashMessage::Undecided { index, hash } if from_leader => {
                 self.handle_hash_tie(core, from, index, hash);
@@ -148,14 +148,14 @@ impl Replica {
         }
         let is_up = |node| core.is_reachable(node);
         let configuration = self.raft.configuration();
-        let judgement = self.divergence.hashes.add_hash(from, index, hash, configuration, is_up);
-        let Some(judgement) = judgement else {
+        let comparison = self.divergence.hashes.add_hash(from, index, hash, configuration, is_up);
+        let Some(comparison) = comparison else {
             return;
         };
-        self.log_divergence(&judgement);
-        match judgement {
-            HashVerdict::Equal => {}
-            HashVerdict::Diverged { majority_hash, members } => {
+        self.log_divergence(&comparison);
+        match comparison {
+            HashComparison::Equal => {}
+            HashComparison::Diverged { majority_hash, members } => {
                 for &member in members.iter().filter(|&&member| member != own) {
                     let verdict = HashMessage::Verdict { index, hash: majority_hash };
                     self.send_state_message(core, member, verdict);
@@ -164,7 +164,7 @@ impl Replica {
                     self.quarantine(core, now);
                 }
             }
-            HashVerdict::NoMajority => {
+            HashComparison::NoMajority => {
                 core.divergences += 1;
                 let Some(hash) = self.divergence.hashes.recorded_at(index) else { return };
                 let members: Vec<NodeId> = self.raft.configuration().members().collect();
@@ -175,20 +175,20 @@ impl Replica {
         }
     }
 
-    fn log_divergence(&self, judgement: &HashVerdict) {
+    fn log_divergence(&self, comparison: &HashComparison) {
         let Some(difference) = self.divergence.hashes.last_mismatch() else { return };
         let (group, index) = (self.group, difference.index);
         let hashes = difference.to_string();
-        match judgement {
-            HashVerdict::Equal => {}
-            HashVerdict::Diverged { members, .. } => tracing::error!(
+        match comparison {
+            HashComparison::Equal => {}
+            HashComparison::Diverged { members, .. } => tracing::error!(
                 %group,
                 %index,
                 hashes,
                 wrong = ?members,
                 "replicas of one group hold different states: those in the minority are quarantined"
             ),
-            HashVerdict::NoMajority => tracing::error!(
+            HashComparison::NoMajority => tracing::error!(
                 %group,
                 %index,
                 hashes,
@@ -199,7 +199,7 @@ impl Replica {
     }
 
     /// Handles the majority's hash as sent by the leader, and quarantines this replica if its own hash differs.
-    fn on_majority(
+    fn handle_majority_hash(
         &mut self,
         core: &mut Core,
         now: Time,
@@ -224,7 +224,7 @@ impl Replica {
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
         self.divergence.hashes.record_mismatch(index, hashes);
         core.divergences += 1;
-        self.log_divergence(&HashVerdict::NoMajority);
+        self.log_divergence(&HashComparison::NoMajority);
     }
 
     fn quarantine(&mut self, core: &mut Core, now: Time) {
@@ -254,14 +254,14 @@ impl Replica {
     fn enter_quarantine(&mut self, core: &mut Core, now: Time) {
         self.divergence.quarantine =
             Some(Box::new(Quarantine { repair_snapshot: None, leader_seen_at: now }));
-        self.divergence.healing.begin(now, core.config.election_timeout);
+        self.divergence.repair_backoff.begin(now, core.config.election_timeout);
         self.raft.bar(true);
         self.refuse_all_requests(core);
         self.hand_over(core, now);
     }
 
     /// Continues the repair of a quarantined replica: transfers its leadership, or requests the leader's state.
-    fn try_to_heal(&mut self, core: &mut Core, now: Time) {
+    fn try_repair(&mut self, core: &mut Core, now: Time) {
         self.campaign_if_leaderless(core, now);
         if self.is_leader() {
             return self.hand_over(core, now);
@@ -271,12 +271,12 @@ impl Replica {
             || self.divergence.quarantine.as_ref().is_some_and(|it| it.repair_snapshot.is_some());
         let timeout = core.config.election_timeout;
         if waits {
-            return self.divergence.healing.postpone(now, timeout);
+            return self.divergence.repair_backoff.postpone(now, timeout);
         }
         if let Some(leader) = self.raft.leader()
-            && self.divergence.healing.try_attempt(now, timeout)
+            && self.divergence.repair_backoff.try_attempt(now, timeout)
         {
-            self.log_heal_attempt(leader);
+            self.log_repair_attempt(leader);
             self.send_state_message(core, leader, HashMessage::Wants);
         }
     }
@@ -294,9 +294,9 @@ impl Replica {
         }
     }
 
-    fn log_heal_attempt(&self, leader: NodeId) {
-        let (group, attempts) = (self.group, self.divergence.healing.attempts());
-        if self.divergence.healing.needs_attention() {
+    fn log_repair_attempt(&self, leader: NodeId) {
+        let (group, attempts) = (self.group, self.divergence.repair_backoff.attempts());
+        if self.divergence.repair_backoff.needs_attention() {
             tracing::error!(
                 %group,
                 %leader,
@@ -311,7 +311,7 @@ impl Replica {
     }
 
     /// Stores the leader's snapshot, now durable on this node, until it can replace the quarantined state.
-    pub(crate) fn store_repair_snapshot(&mut self, meta: SnapshotMeta, install: Install) {
+    pub(crate) fn store_repair_snapshot(&mut self, meta: SnapshotMeta, install: PendingInstall) {
         if let Some(quarantine) = &mut self.divergence.quarantine {
             quarantine.repair_snapshot = Some((meta, install));
         }

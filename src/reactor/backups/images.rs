@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_kv::{GarbageQueue, Machine, SNAPSHOT_PAGES, SlotPieces, View};
+use sunstar_kv::{BackupView, GarbageQueue, Machine, SNAPSHOT_PAGES, SlotPieces};
 use sunstar_wire::backup::{FetchReply, FetchRequest};
 
 /// The maximum number of confirmed images per backup: the one being copied, the last one stored, and one whose copy was
@@ -16,15 +16,15 @@ const FETCH_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct BackupImages {
     /// The newest image, until the backup confirms that it is consistent with those of the other groups.
-    pinned: Option<View>,
+    pinned: Option<BackupView>,
     /// The confirmed images, oldest first. The last one is being copied; the earlier ones are bases for diffs.
-    confirmed_images: Vec<View>,
+    confirmed_images: Vec<BackupView>,
     /// The slot that the last reply sent only in part, and its remaining chunks.
     partial_slot: Option<(Slot, SlotPieces)>,
     /// The number of pages of the newest image already sent. A backup fetches slots in order, each only once.
     sent_pages: usize,
     /// The page number below which pages of the newest confirmed image may have been freed.
-    freed_below: usize,
+    freed_pages_end: usize,
 }
 
 impl BackupImages {
@@ -32,28 +32,28 @@ impl BackupImages {
         self.pinned.is_none() && self.confirmed_images.is_empty()
     }
 
-    pub(super) fn pin(&mut self, image: View, remains: &mut GarbageQueue) {
-        self.resolve_pinned(None, remains);
+    pub(super) fn pin(&mut self, image: BackupView, garbage: &mut GarbageQueue) {
+        self.resolve_pinned(None, garbage);
         self.pinned = Some(image);
     }
 
-    /// Confirms the pinned image if its index is `cut`, and discards it otherwise.
-    pub(super) fn resolve_pinned(&mut self, cut: Option<Index>, remains: &mut GarbageQueue) {
+    /// Keeps the pinned image if the backup has confirmed its applied index, and discards it otherwise.
+    pub(super) fn resolve_pinned(&mut self, confirmed: Option<Index>, garbage: &mut GarbageQueue) {
         let Some(image) = self.pinned.take() else { return };
-        if cut != Some(image.applied_index()) {
-            return remains.add_backup_view(image);
+        if confirmed != Some(image.applied_index()) {
+            return garbage.add_backup_view(image);
         }
-        (self.partial_slot, self.sent_pages, self.freed_below) = (None, 0, 0);
+        (self.partial_slot, self.sent_pages, self.freed_pages_end) = (None, 0, 0);
         self.confirmed_images.push(image);
         if self.confirmed_images.len() > IMAGES_MAX {
             // Keep the oldest image: it is the diff base for slots that no interrupted copy has reached.
-            remains.add_backup_view(self.confirmed_images.remove(1));
+            garbage.add_backup_view(self.confirmed_images.remove(1));
         }
     }
 
-    pub(super) fn keep_newest(&mut self, count: usize, remains: &mut GarbageQueue) {
+    pub(super) fn keep_newest(&mut self, count: usize, garbage: &mut GarbageQueue) {
         let surplus = self.confirmed_images.len().saturating_sub(count);
-        self.confirmed_images.drain(..surplus).for_each(|image| remains.add_backup_view(image));
+        self.confirmed_images.drain(..surplus).for_each(|image| garbage.add_backup_view(image));
         // Mark all pages as sent, because a backup keeps a single image only after storing it completely.
         if count <= 1 {
             (self.partial_slot, self.sent_pages) = (None, SNAPSHOT_PAGES);
@@ -74,38 +74,42 @@ impl BackupImages {
 
     /// Frees about `bytes` of the pages that are kept only to find differences. Returns the bytes
     /// freed.
-    pub(super) fn release(&mut self, bytes: u64, remains: &mut GarbageQueue) -> u64 {
+    pub(super) fn release(&mut self, bytes: u64, garbage: &mut GarbageQueue) -> u64 {
         let Some((last, earlier)) = self.confirmed_images.split_last_mut() else { return 0 };
         let mut freed = 0;
         for image in earlier {
-            freed += image.release(0..SNAPSHOT_PAGES, bytes.saturating_sub(freed), remains);
+            freed += image.release(0..SNAPSHOT_PAGES, bytes.saturating_sub(freed), garbage);
         }
-        let of_last = last.release(0..self.sent_pages, bytes.saturating_sub(freed), remains);
-        if of_last > 0 {
-            self.freed_below = self.sent_pages;
+        let freed_last = last.release(0..self.sent_pages, bytes.saturating_sub(freed), garbage);
+        if freed_last > 0 {
+            self.freed_pages_end = self.sent_pages;
         }
-        freed + of_last
+        freed + freed_last
     }
 
     /// Frees every page that no longer shares memory with the live state. The other pages remain as diff bases.
-    pub(super) fn abandon(&mut self, remains: &mut GarbageQueue) {
-        self.resolve_pinned(None, remains);
+    pub(super) fn abandon(&mut self, garbage: &mut GarbageQueue) {
+        self.resolve_pinned(None, garbage);
         (self.partial_slot, self.sent_pages) = (None, SNAPSHOT_PAGES);
-        self.release(u64::MAX, remains);
+        self.release(u64::MAX, garbage);
     }
 
     /// Returns the next chunks; `None` if the requested image or partly sent slot is no longer available.
     pub(super) fn fetch(&mut self, fetch: &FetchRequest) -> Option<FetchReply<Vec<u8>>> {
         let (image, earlier) =
             self.confirmed_images.split_last().filter(|it| it.0.applied_index() == fetch.index)?;
-        let mut room = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
+        let mut bytes_left = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
         let mut fetched = FetchReply { slots_done: 0, chunks: Vec::new() };
         // Slots on freed pages would wrongly appear empty.
-        if fetch.slots.iter().any(|&(slot, _)| View::page_of_slot(slot) < self.freed_below) {
+        if fetch
+            .slots
+            .iter()
+            .any(|&(slot, _)| BackupView::page_of_slot(slot) < self.freed_pages_end)
+        {
             return None;
         }
         for &(slot, stored) in &fetch.slots {
-            self.sent_pages = self.sent_pages.max(View::page_of_slot(slot));
+            self.sent_pages = self.sent_pages.max(BackupView::page_of_slot(slot));
             let mut round = if fetched.slots_done == 0 && fetch.next_chunk > 0 {
                 self.partial_slot
                     .take_if(|it| (it.0, it.1.sequence()) == (slot, fetch.next_chunk))?
@@ -116,16 +120,16 @@ impl BackupImages {
             } else {
                 image.slot_chunks(slot, earlier.iter().rfind(|it| it.content_hash(slot) == stored))
             };
-            let mut piece = round.next_piece(room).expect("the round is unfinished");
-            piece.shrink_to_fit();
-            room = room.saturating_sub(piece.len());
-            fetched.chunks.push(piece);
+            let mut chunk = round.next_piece(bytes_left).expect("the round is unfinished");
+            chunk.shrink_to_fit();
+            bytes_left = bytes_left.saturating_sub(chunk.len());
+            fetched.chunks.push(chunk);
             if !round.is_finished() {
                 self.partial_slot = Some((slot, round));
                 break;
             }
             fetched.slots_done += 1;
-            if room == 0 {
+            if bytes_left == 0 {
                 break;
             }
         }

@@ -19,8 +19,8 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::requests::{Origin, Waiter};
 use crate::replica::Replica;
-use crate::state::clients::answers::Header;
-use crate::state::memory::cost::{Cost, IDLE_TIMEOUT, ImageUse};
+use crate::state::clients::answers::ReplyContext;
+use crate::state::memory::image_cost::{Cost, IDLE_TIMEOUT, ImageUse};
 
 /// The maximum number of concurrent backups of one group.
 const BACKUPS_MAX: usize = 4;
@@ -41,7 +41,7 @@ const TOO_MANY_BACKUPS: Refusal = (
 #[derive(Default)]
 pub(crate) struct Backups {
     /// The sessions, by group and backup ID.
-    sessions: VecMap<(GroupId, u64), Session>,
+    sessions: VecMap<(GroupId, u64), BackupSession>,
     /// When to next check for expired pauses and sessions.
     deadline: Option<Time>,
     /// Whether any backup was pausing writes at the start of this event-loop turn.
@@ -52,7 +52,7 @@ pub(crate) struct Backups {
 
 /// One backup of one group.
 #[derive(Default)]
-struct Session {
+struct BackupSession {
     paused_until: Option<Time>,
     expires_at: Time,
     images: BackupImages,
@@ -193,8 +193,8 @@ impl Backups {
             let session = self.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
             // Take no image while a transaction locks a slot range: a restore can only finish per-slot transactions.
-            let is_unfit = replica.machine.is_suspended() || replica.machine.has_locked_range();
-            if is_paused && replica.has_unapplied_proposals() || is_unfit {
+            let is_busy = replica.machine.is_suspended() || replica.machine.has_locked_range();
+            if is_paused && replica.has_unapplied_proposals() || is_busy {
                 self.pending_pins.insert(key, waiting);
                 continue;
             }
@@ -216,7 +216,7 @@ impl Backups {
             session.images.abandon(&mut core.garbage);
         }
         // Mark all groups of this backup. Otherwise the whole backup could fail once for each group.
-        for (_, session) in self.sessions.iter_mut().filter(|(its, _)| its.1 == key.1) {
+        for (_, session) in self.sessions.iter_mut().filter(|(other, _)| other.1 == key.1) {
             session.had_image_dropped = true;
         }
     }
@@ -228,7 +228,7 @@ fn answer_backup(
     group: GroupId,
     result: Result<Vec<u8>, Refusal>,
 ) {
-    let context = Header { group, epoch: host.core.map.epoch, leader: host.leader_of(group) };
+    let context = ReplyContext { group, epoch: host.core.map.epoch, leader: host.leader_of(group) };
     let number = i64::from(host.core.has_image_pressure());
     host.core.outbox.answer(waiting, result.map(|value| (number, value)), context);
 }
@@ -242,7 +242,8 @@ impl Replica {
     fn describe_image(&self, is_paused: bool) -> PinInfo {
         let machine = &self.machine;
         let timed = |slot| (slot, machine.wall_clock_offset_ms(slot));
-        let frozen = machine.moving_slots().filter(|it| matches!(it.1, SlotState::Frozen { .. }));
+        let frozen =
+            machine.migrating_slots().filter(|it| matches!(it.1, SlotState::Frozen { .. }));
         PinInfo {
             index: machine.applied().0,
             epoch: self.slots.epoch(),

@@ -45,7 +45,7 @@ impl Invalidations {
             return;
         }
         let is_told = replica.receives_all_entries(host.core.config.node)
-            && host.merges.all_lanes_receive(&replica.lanes, replica.group);
+            && host.merges.all_lanes_get_entries(&replica.lanes, replica.group);
         if replica.machine.track_changes() {
             changes.push(Change::Any);
         }

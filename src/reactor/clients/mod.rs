@@ -6,7 +6,7 @@
 //! A follower rejects a write with `NotLeader` and serves a read: see `route_write` and `route_read` in `routing`.
 
 mod changes;
-mod no_room;
+mod out_of_space;
 mod proposing;
 pub(crate) mod read_copies;
 pub(crate) mod routing;
@@ -28,8 +28,8 @@ impl Invalidations {
     }
 
     pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
-        if let Some(noted) = &mut self.pending {
-            effects.invalidations.append(noted);
+        if let Some(pending) = &mut self.pending {
+            effects.invalidations.append(pending);
         }
     }
 }

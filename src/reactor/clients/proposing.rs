@@ -13,8 +13,9 @@ impl Replica {
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
         self.propose_queued_control(core, now, wall);
         // A group accepts commands only once it has begun its first epoch. A secondary lane has no epoch.
-        let unborn = self.is_leader() && !self.slots.has_begun() && !self.lanes.is_stateless();
-        if self.awaits_leader() || unborn {
+        let awaits_epoch =
+            self.is_leader() && !self.slots.has_first_epoch() && !self.lanes.is_stateless();
+        if self.awaits_leader() || awaits_epoch {
             return;
         }
         if core.persistence.is_full() && self.is_leader() && !is_planted(PlantedBug::WritesWhenFull)

@@ -7,8 +7,8 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, 
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
-    FLAG_BY_SLOT, ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local,
-    parse_request, peek_route,
+    FLAG_BY_SLOT, FLAG_ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder,
+    is_local, parse_request, peek_route,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
@@ -18,13 +18,13 @@ use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
 use crate::merging::turn::{admit_commands, lane_for};
+use crate::messages::location::GroupLocation;
 use crate::messages::requests::{Origin, Waiter};
-use crate::messages::whereabouts::GroupLocation;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
-use crate::state::clients::answers::Header;
+use crate::state::clients::answers::ReplyContext;
+use crate::state::clients::blocked_clients::SUSPEND_SESSION;
 use crate::state::clients::queue::payload_of;
-use crate::state::clients::waits::SUSPEND_SESSION;
 
 /// Routes a frame from a client of this core. A malformed frame closes the connection.
 pub(crate) fn route_client_frame(
@@ -98,21 +98,21 @@ fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
 /// Whether full memory rejects a group's frames before they are logged. If entries carry a state size limit
 /// (allowance), each command is instead checked when it is applied.
 fn checks_memory_on_arrival(host: &Host, group: GroupId) -> bool {
-    let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
-    !host.index_of(group).is_some_and(has_allowances)
+    let has_size_limits = |i: usize| host.replicas[i].machine.rules().has_allowances();
+    !host.index_of(group).is_some_and(has_size_limits)
         || is_planted(PlantedBug::FullMemoryRefusesFrames)
 }
 
-/// Queues a write frame for its group's log, or rejects or forwards it. `too_much` means that memory is full.
+/// Queues a write frame for its group's log, or rejects or forwards it. `is_memory_full` means that memory is full.
 pub(super) fn route_write(
     host: &mut Host,
     now: Time,
     waiting: Waiter,
     group: GroupId,
     frame: &Frame<'_>,
-    too_much: bool,
+    is_memory_full: bool,
 ) {
-    if let Some(i) = admit_write(host, now, waiting, group, frame, too_much) {
+    if let Some(i) = admit_write(host, now, waiting, group, frame, is_memory_full) {
         host.enqueue(i, |queue, max| queue.push(waiting, frame.bytes, max));
     }
 }
@@ -125,14 +125,14 @@ fn admit_write(
     waiting: Waiter,
     group: GroupId,
     frame: &Frame<'_>,
-    too_much: bool,
+    is_memory_full: bool,
 ) -> Option<usize> {
     let Some(i) = host.client_replica_index(group) else {
         route_elsewhere(&mut host.core, waiting, group, frame);
         return None;
     };
     let (lane, length) = (lane_for(host, i), frame.bytes.len());
-    let crowded = host.exceeds_in_flight(length);
+    let is_overloaded = host.exceeds_in_flight(length);
     if let Err(refusal) = admit_commands(host, i, lane, length) {
         let (context, detail) = (host.replicas[i].reply_context(&host.core), refusal.to_string());
         host.core.outbox.answer(waiting, Err((Outcome::Overloaded, &detail)), context);
@@ -142,13 +142,16 @@ fn admit_write(
     let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
     if !leads || replica.is_quarantined() || replica.is_fenced(&host.core) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
-    } else if replica.is_stalled() {
+    } else if replica.is_memory_stalled() {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::MemoryFull);
-    } else if too_much {
+    } else if is_memory_full {
         replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::MemoryFull);
     } else if replica.must_reject_disk_full(&host.core, frame, lane, now) {
         replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::DiskFull);
-    } else if crowded || replica.requests.queue.is_full(length) || is_too_new(replica, frame) {
+    } else if is_overloaded
+        || replica.requests.queue.is_full(length)
+        || needs_newer_version(replica, frame)
+    {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
         host.core.batcher.add(now, host.core.config.clock(now), waiting.origin, length);
@@ -160,14 +163,14 @@ fn admit_write(
 /// Whether a frame uses chained calls or script hashes before its group has upgraded to a version with them. The
 /// gateway already knows that version is in force, so the upgrade is imminent, and the client retries until then.
 #[inline]
-fn is_too_new(replica: &Replica, frame: &Frame<'_>) -> bool {
+fn needs_newer_version(replica: &Replica, frame: &Frame<'_>) -> bool {
     let version = replica.machine.version();
     if version.rules().stops_chains() {
         return false;
     }
     let is_new = |it: Operation<'_>| {
         let names_script = it.kind == OperationKind::Call && sources::split(it.value).is_some();
-        it.flags & ORDERED != 0 || names_script && !version.rules().keeps_scripts()
+        it.flags & FLAG_ORDERED != 0 || names_script && !version.rules().keeps_scripts()
     };
     match parse_request(frame) {
         Ok(Request::Write(batch)) => batch.operations().any(is_new),
@@ -183,18 +186,18 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
         return route_elsewhere(&mut host.core, waiting, group, frame);
     };
     let behind = host.core.persistence.is_reserve_low() || host.core.disk_stall.is_active();
-    let crowded = host.exceeds_in_flight(frame.bytes.len());
+    let is_overloaded = host.exceeds_in_flight(frame.bytes.len());
     let replica = host.touch(i);
     let wrong = replica.is_quarantined() && !is_planted(PlantedBug::QuarantinedServes);
     // With a full or stalled disk a follower takes no entries, so it may never see what the leader has
     // committed.
-    let stands = behind && !replica.is_leader() && !replica.awaits_leader();
+    let is_lagging = behind && !replica.is_leader() && !replica.awaits_leader();
     let replays = replica.catching_up.is_far_behind(&replica.raft) && !replica.is_leader();
-    let refusal = if stands || replays || wrong || replica.is_stalled() {
+    let refusal = if is_lagging || replays || wrong || replica.is_memory_stalled() {
         Some(Outcome::NotLeader)
-    } else if crowded
+    } else if is_overloaded
         || replica.requests.reads.is_full(frame.bytes.len())
-        || is_too_new(replica, frame)
+        || needs_newer_version(replica, frame)
     {
         Some(Outcome::Overloaded)
     } else {
@@ -214,21 +217,21 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
 /// have it.
 fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Frame<'_>) {
     let config = &core.config;
-    let home = ShardMap::home_core(group, config.smp);
+    let home_core = ShardMap::home_core(group, config.smp);
     let known = core.directory.find(group);
     let member = known.is_some_and(|known| known.configuration.is_member(config.node));
     let is_here = member && group != META && group.lane() == 0;
-    if is_here && home != config.core && waiting.origin.core.is_none() {
+    if is_here && home_core != config.core && waiting.origin.core.is_none() {
         let connection = waiting.origin.connection;
         if frame.kind == FrameKind::Write && !is_local(connection) {
-            core.outbox.answers.blocked_clients.record_forwarded(connection, home);
+            core.outbox.executor.blocked_clients.record_forwarded(connection, home_core);
         }
         let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
-        core.mesh_sends.push(CoreSend { to: home, message });
+        core.core_sends.push(CoreSend { to: home_core, message });
         return;
     }
     let leader = known.map(|known| known.leader);
-    let context = Header { group, epoch: core.map.epoch, leader };
+    let context = ReplyContext { group, epoch: core.map.epoch, leader };
     core.outbox.refuse_all(&[waiting], Outcome::WrongGroup, context);
 }
 
@@ -238,7 +241,7 @@ pub(crate) fn reject_unforwarded(core: &mut Core, connection: ConnectionId, byte
     let (request, group) = peek_route(&frame).expect("it was a request when it left");
     let waiting = Waiter { origin: Origin { core: None, connection }, request };
     let leader = core.known_leader(group);
-    let context = Header { group, epoch: core.map.epoch, leader };
+    let context = ReplyContext { group, epoch: core.map.epoch, leader };
     core.outbox.refuse_all(&[waiting], Outcome::Overloaded, context);
 }
 
@@ -308,13 +311,13 @@ pub(crate) fn handle_client_closed(
     connection: ConnectionId,
 ) {
     if core.is_none() {
-        for to in host.core.outbox.answers.blocked_clients.take_forwarded(connection) {
+        for to in host.core.outbox.executor.blocked_clients.take_forwarded(connection) {
             let message = CoreMessage::ClientClosed { connection };
-            host.core.mesh_sends.push(CoreSend { to, message });
+            host.core.core_sends.push(CoreSend { to, message });
         }
     }
     let origin = Origin { core, connection };
-    for (group, route) in host.core.outbox.answers.blocked_clients.take_all_of(origin) {
+    for (group, route) in host.core.outbox.executor.blocked_clients.take_all_of(origin) {
         let (mut builder, mut bytes, sequence) = (RequestBuilder::new(), Vec::new(), Sequence(1));
         builder.push(&Operation {
             sequence,
@@ -334,7 +337,7 @@ pub(crate) fn handle_client_closed(
 /// Sends the due busy notices to the clients waiting on any lane of a group that runs a long command.
 #[inline]
 pub(crate) fn send_busy_notices(host: &mut Host) {
-    while let Some(group) = host.core.long_calls.notices_due.pop() {
+    while let Some(group) = host.core.long_commands.notices_due.pop() {
         for replica in host.replicas.iter().filter(|replica| replica.group.base() == group) {
             let notice = |origin| Waiter { origin, request: 0 };
             let waiting: Vec<_> = replica.requests.origins().into_iter().map(notice).collect();

@@ -1,9 +1,9 @@
 //! The tables of a core's replicas, together with their shared state.
 //!
 //! Code that concerns more than one replica takes the [`Host`], which finds a replica by group and schedules it for the
-//! end of the event-loop turn. `queues` queues proposals, and `holdings` bounds the replicas' memory.
+//! end of the event-loop turn. `queues` queues proposals, and `memory_usage` bounds the replicas' memory.
 
-mod holdings;
+mod memory_usage;
 mod queues;
 pub(crate) mod timers;
 

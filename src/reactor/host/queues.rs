@@ -12,7 +12,7 @@ use crate::core::Core;
 use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::requests::Proposal;
 use crate::replica::Replica;
-use crate::state::clients::queue::Queue;
+use crate::state::clients::queue::ProposalQueue;
 
 impl Host {
     /// Queues a control entry at the replica at `i`, if it is the leader. The entry may be dropped, so the caller
@@ -23,9 +23,9 @@ impl Host {
         self.queue_control_frame(i, &frame, false);
     }
 
-    /// Queues an encoded control entry. If `promised`, it is logged even when the disk is full.
-    pub(crate) fn queue_control_frame(&mut self, i: usize, frame: &[u8], promised: bool) {
-        let has_room = promised || !self.core.persistence.is_full();
+    /// Queues an encoded control entry. If `uses_reserve`, it is logged even when the disk is full.
+    pub(crate) fn queue_control_frame(&mut self, i: usize, frame: &[u8], uses_reserve: bool) {
+        let has_room = uses_reserve || !self.core.persistence.is_full();
         let replica = &mut self.replicas[i];
         if !replica.is_leader() || !has_room || replica.control_queue.is_full(frame.len()) {
             return;
@@ -68,7 +68,7 @@ impl Host {
     }
 
     /// Calls `push` with the command queue of the replica at `i` and the maximum entry size, and schedules a proposal.
-    pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue, usize)) {
+    pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut ProposalQueue, usize)) {
         if !self.replicas[i].has_queued_proposals() {
             self.proposal_queue.push(i);
         }

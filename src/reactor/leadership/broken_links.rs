@@ -38,7 +38,7 @@ impl Replica {
         let connectivity = Connectivity { voters: &self.raft.configuration().voters, missed_by };
         let may_lead = |node| {
             !self.divergence.has_diverged(node)
-                && missed_by(node).is_some_and(|its| !its.contains(&own))
+                && missed_by(node).is_some_and(|unreachable| !unreachable.contains(&own))
                 && self.raft.successor(|it| it == node).is_some()
         };
         let best = connectivity.better_leader(own, may_lead)?;
@@ -51,9 +51,9 @@ impl Replica {
 /// Makes each replica that is unfit to lead report that to the other voters. Returns whether any is unfit.
 pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
     // Programs that know only cluster version 1 send no reports, and would appear well connected.
-    let all_tell = host.core.cluster_version().rules().reports_broken_links();
+    let all_report = host.core.cluster_version().rules().reports_broken_links();
     let watches_lanes =
-        !host.core.map.lanes.is_empty() && all_tell && !is_planted(PlantedBug::LanesStayApart);
+        !host.core.map.lanes.is_empty() && all_report && !is_planted(PlantedBug::LanesStayApart);
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
     for replica in host.replicas.iter_mut().filter(|replica| replica.is_hosted()) {
@@ -64,9 +64,9 @@ pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
         let missed = &mut replica.leadership.broken_links.unreachable;
         *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
         let is_unfit = is_slow || !missed.is_empty();
-        if is_unfit && all_tell {
-            let named: Vec<_> = missed.keys().map(|voter| voter.0.to_le_bytes()).collect();
-            let unreachable = if is_slow { &[] } else { &named[..] };
+        if is_unfit && all_report {
+            let voter_ids: Vec<_> = missed.keys().map(|voter| voter.0.to_le_bytes()).collect();
+            let unreachable = if is_slow { &[] } else { &voter_ids[..] };
             replica.notify_voters(core, replica.group, &Message::LinkBroken { node, unreachable });
         }
         any |= is_unfit;

@@ -42,11 +42,11 @@ impl Handovers {
         if now < self.next_check_at {
             return;
         }
-        let again = report_broken_links(host, now)
+        let needs_recheck = report_broken_links(host, now)
             || self.is_stopping
             || host.replicas.iter().any(|it| it.needs_leader_check(&host.core));
         self.next_check_at = Time(u64::MAX);
-        if again {
+        if needs_recheck {
             self.schedule_leader_check(&host.core, now);
         }
         for i in 0..host.replicas.len() {
@@ -139,19 +139,21 @@ impl Replica {
         if !self.is_leader() || self.leadership.shutdown_transfers >= SHUTDOWN_TRANSFERS_MAX {
             return;
         }
-        let may = |node| core.peers.is_up(node) && !self.divergence.has_diverged(node);
-        // A quarantined leader waits for a small lag, because a timed-out transfer ends its term and stops replication.
+        let is_eligible = |node| core.peers.is_up(node) && !self.divergence.has_diverged(node);
+        // A quarantined leader waits until the successor has nearly caught up, because a timed-out transfer ends its
+        // term and stops replication.
         let is_near = |node: &NodeId| {
             !self.is_quarantined()
                 || self.raft.lag(*node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX)
         };
         let timeout = core.config.election_timeout;
-        let is_fit =
-            |node| may(node) && !self.leadership.broken_links.is_unfit_to_lead(node, timeout, now);
+        let is_fit = |node| {
+            is_eligible(node) && !self.leadership.broken_links.is_unfit_to_lead(node, timeout, now)
+        };
         let is_close = |node| self.raft.lag(node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX);
         let in_zone = |node| self.is_in_zone(core, node) && is_fit(node) && is_close(node);
         let successor = self.raft.successor(in_zone).or_else(|| self.raft.successor(is_fit));
-        let successor = successor.or_else(|| self.raft.successor(may));
+        let successor = successor.or_else(|| self.raft.successor(is_eligible));
         if let Some(successor) = successor.filter(is_near) {
             self.leadership.shutdown_transfers += u32::from(!self.is_quarantined());
             self.transfer_leadership(successor, now);
@@ -162,8 +164,8 @@ impl Replica {
     fn healthier_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         // Wait half a timeout, so that voters whose disks have also stalled can report that first.
-        let all_tell = core.cluster_version().rules().reports_broken_links();
-        if !all_tell || !core.disk_stall.has_lasted(now, Micros(timeout.0 / 2)) {
+        let all_report = core.cluster_version().rules().reports_broken_links();
+        if !all_report || !core.disk_stall.has_lasted(now, Micros(timeout.0 / 2)) {
             return self.better_connected_voter(core, now);
         }
         let is_fit = |node| {

@@ -8,14 +8,14 @@ use sunstar_base::{ClusterVersion, NodeId, Time};
 use sunstar_placement::{Command, FIRST_EPOCH, Forecast, Layout, META, NodeLoad, ShardMap};
 use sunstar_wire::movement::Order;
 
-use super::Placement;
+use super::MasterService;
 use super::leader::build_supervisor_view;
 use super::versions::common_version;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 
-impl Placement {
+impl MasterService {
     /// Requests that the slots start out in few groups if this node bootstraps the shard master
     /// (`Input::ConcentrateSlotsAtBootstrap`).
     pub(crate) const fn concentrate_slots_at_bootstrap(&mut self) {
@@ -25,13 +25,13 @@ impl Placement {
     /// Returns the map with which this node bootstraps the shard master.
     pub(super) fn bootstrap_map(&self, core: &Core) -> ShardMap {
         let mut map = ShardMap::clone(&core.map);
-        if self.would_pack(core) {
+        if self.would_concentrate_slots(core) {
             map.layout = Layout::New;
         }
         map
     }
 
-    fn would_pack(&self, core: &Core) -> bool {
+    fn would_concentrate_slots(&self, core: &Core) -> bool {
         let knows = core.peers.versions.newest;
         // A single-group cluster also gets the gathered layout, so that its slots stay together when nodes join.
         let changes = knows.rules().gathers_in_one_group() && core.map.has_initial_owners()
@@ -48,7 +48,10 @@ impl Placement {
         let state = host.index_of(META).map(|i| &host.replicas[i].shard_master);
         match state.and_then(|state| Some((state, state.master.as_ref()?))) {
             Some((state, master)) => state.should_pack || master.latest().layout == Layout::New,
-            None => core.cluster_version() == ClusterVersion::FIRST && self.would_pack(core),
+            None => {
+                core.cluster_version() == ClusterVersion::FIRST
+                    && self.would_concentrate_slots(core)
+            }
         }
     }
 
@@ -88,8 +91,8 @@ impl Placement {
         let master = replica.shard_master.master.as_deref();
         let Some(master) = master.filter(|_| may_propose(host, i)) else { return false };
         let settled = &self.leader.converged_groups(master.latest());
-        let seat = build_supervisor_view(host, i, master, settled);
-        match self.leader.supervisor.layout_command(now, seat, layout) {
+        let view = build_supervisor_view(host, i, master, settled);
+        match self.leader.supervisor.layout_command(now, view, layout) {
             Ok(command) => try_propose_command(host, now, i, &command),
             Err(objection) => {
                 tracing::warn!(%objection, "spreading the slots would pay, but they stay");

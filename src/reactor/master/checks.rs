@@ -49,7 +49,7 @@ impl PlacementChecks<'_> {
         };
         let map = master.latest();
         match operation {
-            PlacementOperation::Join { .. } => self.check_founders(master),
+            PlacementOperation::Join { .. } => self.check_new_group_quorum(master),
             PlacementOperation::Policy { replicas: Some(replicas), .. }
                 if *replicas != master.policy().replicas =>
             {
@@ -122,18 +122,18 @@ impl PlacementChecks<'_> {
         Err(busy_refusal())
     }
 
-    /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each of
-    /// them must also have a known incarnation, since the group names it.
-    fn check_founders(&self, master: &Master) -> Result<(), GroupRefusal> {
+    /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each node's incarnation must
+    /// also be known, since the group records it.
+    fn check_new_group_quorum(&self, master: &Master) -> Result<(), GroupRefusal> {
         let hosts = master.policy().eligible_nodes(master.latest()).into_iter();
         let others: Vec<NodeId> = hosts.filter(|node| *node != self.config.node).collect();
-        let mut spared =
+        let mut tolerated =
             usize::from(master.policy().replicas).min(others.len() + 1).saturating_sub(1) / 2;
         for node in others.into_iter().filter(|node| !self.peers.is_up(*node)) {
-            if spared == 0 || self.peers.identity(node).is_none() {
+            if tolerated == 0 || self.peers.identity(node).is_none() {
                 return Err(refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
             }
-            spared -= 1;
+            tolerated -= 1;
         }
         Ok(())
     }
@@ -145,14 +145,14 @@ impl PlacementChecks<'_> {
     fn check_node_drained(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
         // Under older versions, ignore empty groups without a majority: they cannot be replaced, and block the upgrade.
         let skips_stranded = !self.replica.machine.rules().amends_placements();
-        let holds_up = |info: &&GroupInfo| {
+        let blocks_removal = |info: &&GroupInfo| {
             if info.id == META {
                 return self.replica.raft.configuration().is_member(node);
             }
             !(skips_stranded && self.lost_groups.contains(&info.id.base()))
                 && may_be_member(self.directory, self.progress, info, node)
         };
-        match map.all_groups().find(holds_up) {
+        match map.all_groups().find(blocks_removal) {
             Some(info) if map.draining.contains(&node) => {
                 let message = format!("{node} still belongs to {}, or may do so", info.id);
                 let remedy = "wait until others hold it: `sunstar ctl decommission` does";
@@ -175,11 +175,11 @@ impl PlacementChecks<'_> {
         if after.apply(command, WallTime(0)).is_err() || oldest(&after) == oldest(master) {
             return Ok(());
         }
-        let needs_it = |info: &&GroupInfo| {
+        let needs_epoch = |info: &&GroupInfo| {
             let epoch = self.progress.get(&info.id).map_or(0, |at| at.epoch);
             epoch.max(info.born.saturating_sub(1)) < oldest(&after)
         };
-        let Some(info) = master.latest().groups.iter().find(needs_it) else { return Ok(()) };
+        let Some(info) = master.latest().groups.iter().find(needs_epoch) else { return Ok(()) };
         let message = format!(
             "{} may need the oldest epoch, which this change would push out of the history",
             info.id
@@ -190,10 +190,12 @@ impl PlacementChecks<'_> {
 
     /// Checks that a leaving group has moved out all its slots, and that no other group must query it about a frozen slot.
     fn check_group_emptied(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
-        let rests = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
+        let is_settled =
+            |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
         let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
-        let busy = groups
-            .find(|it| !self.lost_groups.contains(it) && !self.progress.get(it).is_some_and(rests));
+        let busy = groups.find(|it| {
+            !self.lost_groups.contains(it) && !self.progress.get(it).is_some_and(is_settled)
+        });
         if let Some(busy) = busy.filter(|_| map.leaving.contains(&group)) {
             let message = if busy == group {
                 format!("{group} has not given all its slots away, as far as is known")
@@ -246,9 +248,9 @@ pub(super) fn known_incarnations(
     config: &ReactorConfig,
     peers: &Peers,
 ) -> Vec<(NodeId, Incarnation)> {
-    let of = |node| {
+    let incarnation_of = |node| {
         let reached = peers.identity(node).map(|identity| identity.0);
         if node == config.node { Some(config.incarnation) } else { reached }
     };
-    map.nodes.iter().filter_map(|node| Some((node.id, of(node.id)?))).collect()
+    map.nodes.iter().filter_map(|node| Some((node.id, incarnation_of(node.id)?))).collect()
 }

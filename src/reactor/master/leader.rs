@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
-use sunstar_placement::{FIRST_EPOCH, META, Master, Planner, ShardMap, Supervisor, View};
+use sunstar_placement::{
+    FIRST_EPOCH, LayoutPlanner, META, Master, MasterView, ShardMap, Supervisor,
+};
 
-use super::inventories::Reconciler;
+use super::reconciler::Reconciler;
 use crate::admin::Caller;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
@@ -44,7 +46,7 @@ pub(super) struct MasterLeader {
     /// When to run the next step of the reconciliation.
     pub(super) reconcile_at: Option<Time>,
     /// Plans slot spreading from the nodes' load reports. Reset on a leader change.
-    pub(super) planner: Planner,
+    pub(super) planner: LayoutPlanner,
     /// Plans repairs and balancing from the nodes' status reports. Reset on a leader change.
     pub(super) supervisor: Supervisor,
     /// The idle groups that seem to lack a majority, and since when. Cleared on a leader change.
@@ -123,8 +125,8 @@ impl MasterLeader {
         if !nodes.is_empty() {
             self.resend_at = Some(now + RESEND_BACKOFF.first);
         }
-        let due = |&(told, at, repeats): &(u64, Time, u32)| {
-            told < epoch || at + RESEND_BACKOFF.after(repeats) <= now
+        let due = |&(sent_epoch, at, repeats): &(u64, Time, u32)| {
+            sent_epoch < epoch || at + RESEND_BACKOFF.after(repeats) <= now
         };
         nodes.retain(|node| self.sent_maps.get(node).is_none_or(due));
         nodes
@@ -187,7 +189,7 @@ pub(super) fn build_supervisor_view<'a>(
     i: usize,
     master: &'a Master,
     settled_groups: &'a BTreeSet<GroupId>,
-) -> View<'a> {
+) -> MasterView<'a> {
     let version = host.replicas[i].machine.version();
-    View { master, version, leader: host.core.config.node, settled_groups }
+    MasterView { master, version, leader: host.core.config.node, settled_groups }
 }

@@ -25,7 +25,7 @@ use sunstar_base::{CoreId, Micros, NodeId, Term, Time};
 use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
-use super::Placement;
+use super::MasterService;
 use crate::convert::map::{decode_map, encode_map};
 use crate::core::Core;
 use crate::effects::{CoreMessage, MapWrite};
@@ -35,7 +35,7 @@ use crate::movement::Movement;
 /// The time after which a map that is not durable yet is overdue.
 const MAP_WRITE_TIMEOUT: Micros = Micros::from_millis(500);
 
-impl Placement {
+impl MasterService {
     /// Returns the epoch of the newest map received, whether it is durable or not.
     pub(super) fn newest_epoch(&self, core: &Core) -> u64 {
         self.writing_epoch().unwrap_or(core.map.epoch)
@@ -71,9 +71,9 @@ impl Placement {
 
     fn broadcast_overdue_map(&self, host: &mut Host, movement: &mut Movement, now: Time) {
         let is_overdue = self.maps.writing_since + MAP_WRITE_TIMEOUT <= now;
-        let is_news =
+        let is_new =
             |write: &&MapWrite| is_overdue && write.epoch > host.core.migration_map().epoch;
-        let overdue = self.maps.unpersisted.as_ref().filter(is_news).cloned();
+        let overdue = self.maps.unpersisted.as_ref().filter(is_new).cloned();
         let Some(MapWrite { bytes, .. }) = overdue else {
             return;
         };
@@ -104,13 +104,13 @@ impl Placement {
 
     /// Compares this node's map with another node's of `epoch`, so that the one with the older map
     /// gets the newer.
-    fn compare_maps(&self, core: &mut Core, with: NodeId, epoch: u64) {
+    fn compare_maps(&self, core: &mut Core, peer: NodeId, epoch: u64) {
         if epoch > self.newest_epoch(core) {
-            send_map_epoch(core, with);
+            send_map_epoch(core, peer);
         } else if epoch < core.map.epoch && !self.leader.distributes_maps() {
             let (epoch, bytes) = (core.map.epoch, encode_map(&core.map));
             let body = PeerBody::Map { epoch, body: &bytes };
-            core.peers.send_body(with, META, Term(0), &body);
+            core.peers.send_body(peer, META, Term(0), &body);
         }
     }
 
@@ -131,8 +131,7 @@ pub(crate) fn use_overdue_map(host: &mut Host, movement: &mut Movement, bytes: &
     }
 }
 
-/// Has the groups led on this node report their progress again, since group 0's present leader may
-/// not know it.
+/// Makes this node's group leaders resend their progress, which group 0's current leader may not have.
 pub(super) fn resend_progress(host: &mut Host, movement: &mut Movement) {
     let bytes = encode_map(&host.core.map);
     send_map_to_cores(&mut host.core, &bytes);

@@ -1,7 +1,7 @@
 //! Handles admin requests to the shard master, about nodes, groups and slot ownership.
 //!
-//! Owns the core's [`Placement`]; the shard master itself is in `state::master`. The submodules serve to decide
-//! `requests` (`admitting` those that move data), to store and spread each new `map`, to raise the cluster's version
+//! Owns the core's [`MasterService`]; the shard master itself is in `state::master`. The submodules serve to decide
+//! `requests` (`admission` those that move data), to store and spread each new `map`, to raise the cluster's version
 //! (`versions`), to gather and spread slots (`arranging`), to repair and balance (`supervising`), to replace idle
 //! groups that are `stranded`, and to reconcile groups after a recovery (`reconciling`).
 //!
@@ -14,17 +14,17 @@
 //! the time of asking. Group 0 begins without a shard master: its first leader logs the map that it
 //! was started with.
 
-mod admitting;
+mod admission;
 mod arranging;
 mod checks;
-mod inventories;
 mod leader;
 pub(crate) mod map;
+mod reconciler;
 mod reconciling;
 mod requests;
 mod stranded;
 pub(crate) mod supervising;
-mod torn;
+mod torn_transactions;
 pub(crate) mod versions;
 mod views;
 
@@ -41,7 +41,7 @@ use crate::effects::{Effects, MapWrite};
 
 /// The core's state for shard master requests, shard map updates and version upgrades.
 #[derive(Default)]
-pub(crate) struct Placement {
+pub(crate) struct MasterService {
     maps: PendingMaps,
     /// The positions of the replicas that need a version upgrade, or have a newer version than this core knows of.
     pending_upgrades: VecSet<usize>,
@@ -60,14 +60,14 @@ pub(crate) struct Placement {
     pub(crate) initial_balancing: Option<bool>,
 }
 
-impl Placement {
+impl MasterService {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let MasterLeader { resend_at, reconcile_at, idle_check_at, supervisor, .. } = &self.leader;
         let deadlines = [
             *resend_at,
             *reconcile_at,
             *idle_check_at,
-            supervisor.review_due_at(),
+            supervisor.replan_due_at(),
             self.admission_check_at,
         ];
         let due = deadlines.into_iter().flatten().min();

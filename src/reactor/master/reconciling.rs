@@ -28,15 +28,15 @@ use sunstar_base::{GroupId, Index, NodeId, Time, WallTime};
 use sunstar_placement::{LostSlots, META, Master, Reconciliation, ShardMap};
 use sunstar_wire::movement::{InventoryReport, Message, Order};
 
-use super::Placement;
-use super::inventories::{LOG_INTERVAL, ReconcileOutcome, Reconciler, Stage, to_slot_runs};
-use super::torn::TornTransaction;
+use super::MasterService;
+use super::reconciler::{LOG_INTERVAL, ReconcileOutcome, Reconciler, Stage, to_slot_runs};
+use super::torn_transactions::TornTransaction;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
 use crate::movement::Movement;
 use crate::movement::paths::Route;
-use crate::state::master::Decision;
+use crate::state::master::MasterDecision;
 
 /// The pauses before the groups that have not answered are asked again.
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
@@ -44,7 +44,7 @@ const QUERY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 /// How many epochs a recovered shard master skips to get ahead of any map that an unreachable node may have.
 const RECOVERY_EPOCH_JUMP: u64 = 1_000;
 
-impl Placement {
+impl MasterService {
     /// Handles a group's slot inventory. A halted group also sends one unprompted, which starts a reconciliation.
     pub(super) fn handle_inventory(
         &mut self,
@@ -84,7 +84,7 @@ impl Placement {
         host: &mut Host,
         now: Time,
         i: usize,
-        decisions: &[Decision],
+        decisions: &[MasterDecision],
     ) {
         let applied = host.replicas[i].applied_index();
         let leader = &mut self.leader;
@@ -182,7 +182,7 @@ impl Placement {
             && reconciler.inventories.values().all(|it| it.map_epoch <= map.epoch);
         if is_complete && matches!(reconciler.stage, Stage::Probing) {
             (reconciler.stage, reconciler.next_query_at, reconciler.attempts) =
-                (Stage::Collect, now, 0);
+                (Stage::Collecting, now, 0);
             // If no epoch may be lost and no group is halted, a stale message started this reconciliation needlessly.
             return is_suspect
                 || reconciler.inventories.values().any(|it| it.halt_index > Index::ZERO);
@@ -195,10 +195,10 @@ impl Placement {
             reconciler.next_query_at = now + QUERY_BACKOFF.after(reconciler.attempts);
             reconciler.attempts = reconciler.attempts.saturating_add(1);
             let round =
-                if matches!(reconciler.stage, Stage::Collect) { reconciler.round } else { 0 };
+                if matches!(reconciler.stage, Stage::Collecting) { reconciler.round } else { 0 };
             for &group in &groups {
-                let census = Message::Census { round };
-                movement.send_message(host, now, META, group, Route::All, &census);
+                let query = Message::Census { round };
+                movement.send_message(host, now, META, group, Route::All, &query);
             }
             if let Some(lost_groups) = early.filter(|_| !host.replicas[i].has_control_in_flight()) {
                 host.queue_control_entry(i, &Order::Recovered { lost_groups });
@@ -214,7 +214,7 @@ impl Placement {
         true
     }
 
-    /// The nodes that may have a newer map than `map`. Those that a recovery left out of a group are taken as lost.
+    /// Returns the nodes that may have a newer map than `map`, except those that a forced recovery removed from a group.
     fn unconfirmed(&self, core: &Core, reconciler: &Reconciler, map: &ShardMap) -> Vec<NodeId> {
         let recovered = reconciler.inventories.values().filter(|it| it.inventory.is_recovered);
         let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
@@ -223,13 +223,13 @@ impl Placement {
             map.group(group).is_some_and(|info| info.members.contains(&node))
                 && known.is_some_and(|known| !known.configuration.is_voter(node))
         };
-        let is_unheard = |&node: &NodeId| match self.leader.acked_epoch(node) {
+        let is_unconfirmed = |&node: &NodeId| match self.leader.acked_epoch(node) {
             Some(epoch) => epoch > map.epoch,
             None if core.peers.is_up(node) => true,
             None => !recovered.iter().any(|&group| leaves_out(group, node)),
         };
         let others = map.nodes.iter().map(|it| it.id).filter(|&it| it != core.config.node);
-        others.filter(is_unheard).collect()
+        others.filter(is_unconfirmed).collect()
     }
 
     fn send_slots(&self, host: &mut Host, movement: &mut Movement, now: Time, group: GroupId) {
@@ -239,7 +239,7 @@ impl Placement {
     }
 }
 
-/// Whether the shard master has or may have lost epochs.
+/// Whether the shard master may have lost map epochs, so that slot ownership must be reconciled.
 fn needs_reconciliation(host: &Host, i: usize, master: &Master) -> bool {
     master.pending_recovery().is_some()
         || host.replicas[i].slots.legacy_recovery().is_some()

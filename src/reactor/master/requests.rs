@@ -5,11 +5,11 @@ use sunstar_placement::{Command, META};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
 
-use super::Placement;
+use super::MasterService;
 use super::leader::ProposedRequest;
 use super::map::resend_progress;
 use super::views::slot_changes;
-use crate::admin::{Administration, Caller, Kind, LeaderRequest};
+use crate::admin::{AdminRequests, Caller, LeaderRequest, RequestKind};
 use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::host::Host;
 use crate::messages::admin::{GroupError, refusal};
@@ -17,16 +17,16 @@ use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refus
 use crate::movement::Movement;
 use crate::movement::paths::{MessageOrigin, Route};
 use crate::state::clients::proposed::PendingProposal;
-use crate::state::master::Decision;
-use crate::users::state::Users;
+use crate::state::master::MasterDecision;
+use crate::users::state::UserReplicator;
 
-impl Placement {
+impl MasterService {
     /// Handles a request to the shard master, or forwards it to the leader of group 0.
     pub(crate) fn handle_request(
         &mut self,
         host: &mut Host,
-        administration: &mut Administration,
-        users: &mut Users,
+        admin: &mut AdminRequests,
+        users: &mut UserReplicator,
         now: Time,
         caller: Caller,
         request: MasterRequest,
@@ -35,16 +35,20 @@ impl Placement {
         let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
-        let question =
-            |ticket| LeaderRequest { ticket, group: META, kind: Kind::Placement, is_read_only };
+        let leader_request = |ticket| LeaderRequest {
+            ticket,
+            group: META,
+            kind: RequestKind::Placement,
+            is_read_only,
+        };
         self.sends_reports |=
             matches!((caller, &request), (Caller::Local(_), MasterRequest::State { .. }));
-        let begun = match (leader, caller, request) {
+        let result = match (leader, caller, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
                 self.submit_request(host, now, i, ProposedRequest { caller, operation }, author)
             }
             (None, Caller::Local(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
-                administration.ask_leader(host, question(ticket), &operation)
+                admin.ask_leader(host, leader_request(ticket), &operation)
             }
             (_, Caller::Local(_), _) if is_older => {
                 let message = "this needs version 3 of the cluster: run the newest program on every node, without \
@@ -57,28 +61,28 @@ impl Placement {
             (Some(_), _, MasterRequest::Attribute { group, author, is_withdrawn }) => {
                 self.leader.record_author(now, group, author, is_withdrawn);
                 let view = PlacementView::default();
-                return administration.answer_placement(&mut host.core, caller, Ok(view));
+                return admin.answer_placement(&mut host.core, caller, Ok(view));
             }
             (Some(i), _, MasterRequest::Report { node, load }) => {
                 let forecast = self.handle_load_report(host, now, i, node, load).map(Box::new);
                 let view = PlacementView { forecast, ..PlacementView::default() };
-                return administration.answer_placement(&mut host.core, caller, Ok(view));
+                return admin.answer_placement(&mut host.core, caller, Ok(view));
             }
             (Some(i), _, MasterRequest::State { node, state }) => {
                 let outlook = self.handle_state_report(host, now, i, node, *state).map(Box::new);
                 let view = PlacementView { outlook, ..PlacementView::default() };
-                return administration.answer_placement(&mut host.core, caller, Ok(view));
+                return admin.answer_placement(&mut host.core, caller, Ok(view));
             }
             (None, Caller::Local(ticket), request) => {
-                administration.ask_leader(host, question(ticket), &request)
+                admin.ask_leader(host, leader_request(ticket), &request)
             }
             (None, Caller::Node(..), _) => {
                 let message = format!("{} does not lead the meta group", host.core.config.node);
                 Err(refusal(GroupError::NoLeader, message))
             }
         };
-        if let Err(refusal) = begun {
-            administration.answer_placement(&mut host.core, caller, Err(refusal));
+        if let Err(refusal) = result {
+            admin.answer_placement(&mut host.core, caller, Err(refusal));
         }
     }
 
@@ -104,8 +108,8 @@ impl Placement {
                     return;
                 };
                 let transition = Message::Transition { epoch, gained_slots, lost_slots };
-                let by = origin.map_or(Route::LastKnown, |origin| Route::Via(origin.node));
-                movement.send_message(host, now, META, group, by, &transition);
+                let route = origin.map_or(Route::LastKnown, |origin| Route::Via(origin.node));
+                movement.send_message(host, now, META, group, route, &transition);
             }
             Message::Progress { group, epoch, members_epoch, incoming, outgoing }
                 if self.leader.term.is_some() =>
@@ -174,8 +178,8 @@ impl Placement {
         &mut self,
         host: &mut Host,
         movement: &mut Movement,
-        administration: &mut Administration,
-        users: &mut Users,
+        admin: &mut AdminRequests,
+        users: &mut UserReplicator,
         now: Time,
         i: usize,
     ) {
@@ -188,9 +192,9 @@ impl Placement {
         if self.leader.update_term(leads) {
             resend_progress(host, movement);
         }
-        self.answer_applied(host, administration, now, i, &decisions);
+        self.answer_applied(host, admin, now, i, &decisions);
         self.update_reconciliation(host, now, i, &decisions);
-        users.after_apply(host, administration, now, i, &decisions);
+        users.after_apply(host, admin, now, i, &decisions);
         let replica = &host.replicas[i];
         if let Some(master) = replica.shard_master.master.as_deref() {
             self.leader.watch_idle_groups(&host.core, now, master.latest());
@@ -207,10 +211,10 @@ impl Placement {
     fn answer_applied(
         &mut self,
         host: &mut Host,
-        administration: &mut Administration,
+        admin: &mut AdminRequests,
         now: Time,
         i: usize,
-        decisions: &[Decision],
+        decisions: &[MasterDecision],
     ) {
         let applied = host.replicas[i].applied_index();
         while let Some(awaited) = self.leader.proposed_requests.take_upto(applied) {
@@ -221,8 +225,8 @@ impl Placement {
             let master = &host.replicas[i].shard_master.master;
             let answer = match (found.map(|it| &it.result), master) {
                 (Some(Ok(_)), Some(master)) => {
-                    let outlook = || self.leader.plan_status(host, now, wall, i);
-                    self.leader.placement_answer(master, &operation, outlook)
+                    let plan_status = || self.leader.plan_status(host, now, wall, i);
+                    self.leader.placement_answer(master, &operation, plan_status)
                 }
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),
                 _ => {
@@ -230,7 +234,7 @@ impl Placement {
                     Err(refusal(GroupError::NoLeader, message))
                 }
             };
-            administration.answer_placement(&mut host.core, caller, answer);
+            admin.answer_placement(&mut host.core, caller, answer);
         }
     }
 

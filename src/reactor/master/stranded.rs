@@ -18,11 +18,11 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_placement::{GroupInfo, META, Master, ShardMap};
 use sunstar_wire::movement::Order;
 
-use super::Placement;
+use super::MasterService;
 use super::arranging::may_propose;
 use super::checks::{known_incarnations, may_be_member};
-use super::inventories::Reconciler;
 use super::leader::MasterLeader;
+use super::reconciler::Reconciler;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
@@ -40,7 +40,7 @@ const STRANDED_TIMEOUT_ALL_UP: Micros = Micros::from_secs(30);
 /// The maximum number of groups replaced at once. Each needs an epoch, and all are planned in one event-loop turn.
 const REPLACED_GROUPS_MAX: usize = 16;
 
-impl Placement {
+impl MasterService {
     /// If a check is due, finds the idle groups that have lost their majority, and proposes their replacement.
     pub(crate) fn check_idle_groups(&mut self, host: &mut Host, now: Time) {
         let leader = &mut self.leader;
@@ -101,12 +101,12 @@ impl MasterLeader {
                 suspects.insert(info.id, last_return.map_or(since, |at| at.max(since)));
             }
         }
-        let patience = if down_nodes(core, map).next().is_some() {
+        let timeout = if down_nodes(core, map).next().is_some() {
             STRANDED_TIMEOUT
         } else {
             STRANDED_TIMEOUT_ALL_UP
         };
-        let stranded = suspects.iter().filter(|it| *it.1 + patience <= now);
+        let stranded = suspects.iter().filter(|it| *it.1 + timeout <= now);
         self.supervisor.quorumless_groups = stranded.map(|it| *it.0).collect();
         self.quorumless_since = suspects;
     }
@@ -116,11 +116,12 @@ impl MasterLeader {
         let (map, policy) = (master.latest(), master.policy());
         let (stranded, others): (Vec<_>, Vec<_>) =
             map.groups.iter().partition(|it| self.supervisor.quorumless_groups.contains(&it.id));
-        let rests = |it: &&GroupInfo| {
+        let is_settled = |it: &&GroupInfo| {
             self.progress.get(&it.id).is_some_and(|at| at.has_finished_epoch(map.epoch))
         };
         // Wait for any reconciliation: a recovered group may have lost a slot of which an unreachable group has a copy.
-        if !others.iter().all(rests) || self.reconciler.as_ref().is_some_and(Reconciler::is_waiting)
+        if !others.iter().all(is_settled)
+            || self.reconciler.as_ref().is_some_and(Reconciler::is_waiting)
         {
             return Vec::new();
         }
@@ -170,14 +171,16 @@ impl MasterLeader {
 
 /// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
 fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
-    let lacks = |voters: &[NodeId]| {
+    let lacks_quorum = |voters: &[NodeId]| {
         let up = voters.iter().filter(|&&node| core.is_reachable(node)).count();
         !voters.is_empty() && 2 * up <= voters.len()
     };
     let known = map.lanes_of(info.id).filter_map(|lane| core.directory.find(lane));
     let mut announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
-    lacks(&info.members)
-        || announced.any(|it| lacks(&it.voters) || lacks(&it.outgoing) || lacks(&it.voters_next))
+    lacks_quorum(&info.members)
+        || announced.any(|it| {
+            lacks_quorum(&it.voters) || lacks_quorum(&it.outgoing) || lacks_quorum(&it.voters_next)
+        })
 }
 
 fn has_changed_members(info: &GroupInfo) -> bool {

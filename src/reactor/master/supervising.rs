@@ -3,13 +3,13 @@
 use sunstar_base::{NodeId, Time, WallTime};
 use sunstar_placement::{Command, META, NodeState, PlanStatus, PolicyChange, Step, Supervisor};
 
-use super::Placement;
+use super::MasterService;
 use super::arranging::try_propose_command;
 use super::checks::known_incarnations;
 use super::leader::{MasterLeader, build_supervisor_view};
 use crate::host::Host;
 
-impl Placement {
+impl MasterService {
     /// Records at startup that this node will send status reports, and whether a cluster that it bootstraps rebalances.
     ///
     /// Otherwise changes of the map would pass unchecked until the first report.
@@ -35,9 +35,9 @@ impl Placement {
         Some(self.leader.supervisor.respond(node, host.core.config.node))
     }
 
-    /// Has the supervisor review the reports if that is due, and proposes the step that it wants.
+    /// Runs the supervisor's review of node status reports if due, and proposes its repair or balancing step.
     pub(crate) fn supervise(&mut self, host: &mut Host, now: Time) {
-        if self.leader.supervisor.review_due_at().is_none_or(|at| now < at) {
+        if self.leader.supervisor.replan_due_at().is_none_or(|at| now < at) {
             return;
         }
         let leads = |&i: &usize| {
@@ -50,8 +50,8 @@ impl Placement {
         let (wall, replica) = (host.replicas[i].log_time(&host.core, now), &host.replicas[i]);
         let master = replica.shard_master.master.as_deref().expect("checked above");
         let settled = &self.leader.converged_groups(master.latest());
-        let seat = build_supervisor_view(host, i, master, settled);
-        let Some(mut command) = self.leader.supervisor.replan(now, wall, seat) else { return };
+        let view = build_supervisor_view(host, i, master, settled);
+        let Some(mut command) = self.leader.supervisor.replan(now, wall, view) else { return };
         command.set_founders(&known_incarnations(
             master.latest(),
             &host.core.config,

@@ -20,9 +20,9 @@
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::movement::Order;
-use sunstar_wire::peer::Versions;
+use sunstar_wire::peer::PeerVersions;
 
-use super::Placement;
+use super::MasterService;
 use super::map::resend_map_epoch;
 use crate::core::Core;
 use crate::effects::CoreMessage;
@@ -32,11 +32,11 @@ use crate::replica::Replica;
 /// The time within which the newest common version normally takes effect after the last node has come up.
 const UPGRADE_TIME_MAX: Micros = Micros::from_secs(2);
 
-impl Placement {
+impl MasterService {
     /// Schedules `raise_versions` for a replica that needs an upgrade, or whose version is new to this core.
     pub(crate) fn schedule_upgrade(&mut self, host: &Host, i: usize) {
         let version = host.replicas[i].machine.version();
-        let Versions { newest, in_force } = host.core.peers.versions;
+        let PeerVersions { newest, in_force } = host.core.peers.versions;
         if version > in_force || version < newest && self.next_upgrade(host, i).is_some() {
             self.pending_upgrades.insert(i);
         }
@@ -74,8 +74,9 @@ impl Placement {
         // A group of the initial map must create its slots before it upgrades, because only version 1 can create them.
         let joined = || host.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
         let version = host.core.target_version();
-        let may = replica.slots.has_begun() || joined() || replica.must_repeat_recovery(version);
-        let wanted = version > replica.machine.version() && may;
+        let may_upgrade =
+            replica.slots.has_first_epoch() || joined() || replica.must_repeat_recovery(version);
+        let wanted = version > replica.machine.version() && may_upgrade;
         wanted.then_some(Order::Raise { epoch: 0, version })
     }
 
@@ -88,23 +89,23 @@ impl Placement {
             return Some(Order::Raise { epoch: map.epoch, version: host.core.target_version() });
         }
         let version = common_version(&host.core, map);
-        let present = host.replicas[i].machine.version();
+        let current = host.replicas[i].machine.version();
         // Only the first upgrade waits until all slots are created, so an unresponsive group cannot block later ones.
-        let wanted = version > present
-            && (present.rules().skips_epochs() || self.leader.all_slots_created(map));
+        let wanted = version > current
+            && (current.rules().skips_epochs() || self.leader.all_slots_created(map));
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
     }
 }
 
 /// Records a peer's highest supported version and the version that it reports as in force.
-pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, told: Versions) {
-    if host.core.peers.set_version(from, Some(told.newest))
+pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: PeerVersions) {
+    if host.core.peers.set_version(from, Some(reported.newest))
         && let Some(i) = host.index_of(META)
     {
         // An upgrade may have been waiting only for this node's version.
         host.touch(i);
     }
-    set_version_in_force(host, told.in_force, true);
+    set_version_in_force(host, reported.in_force, true);
 }
 
 /// Makes this node announce no version above `newest`, so that the cluster stays at it and can be downgraded.
@@ -119,8 +120,8 @@ pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
 /// clients should not see.
 pub(crate) fn imminent_version(core: &Core, now: Time) -> ClusterVersion {
     let (peers, map) = (&core.peers, &core.map);
-    let last_came = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
-    if last_came.is_none_or(|at| now < at + UPGRADE_TIME_MAX) {
+    let last_up_at = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
+    if last_up_at.is_none_or(|at| now < at + UPGRADE_TIME_MAX) {
         common_version(core, map)
     } else {
         ClusterVersion::FIRST
@@ -133,14 +134,14 @@ pub(super) fn common_version(core: &Core, map: &ShardMap) -> ClusterVersion {
     known.fold(core.peers.versions.newest, ClusterVersion::min)
 }
 
-/// Records that `version` is in force. If `is_news`, also notifies the other cores of this node.
-pub(crate) fn set_version_in_force(host: &mut Host, version: ClusterVersion, is_news: bool) {
+/// Records that `version` is in force. If `is_new`, also notifies the other cores of this node.
+pub(crate) fn set_version_in_force(host: &mut Host, version: ClusterVersion, is_new: bool) {
     let known = &mut host.core.peers.versions.in_force;
     if version <= *known {
         return;
     }
     *known = version;
-    if is_news {
+    if is_new {
         host.core.broadcast_to_cores(|| CoreMessage::VersionInForce { version });
     }
     announce_versions(host);

@@ -18,7 +18,7 @@ impl MasterLeader {
         &self,
         master: &Master,
         operation: &PlacementOperation,
-        outlook: impl FnOnce() -> Option<PlanStatus>,
+        plan_status: impl FnOnce() -> Option<PlanStatus>,
     ) -> PlacementAnswer {
         let asked = match operation {
             PlacementOperation::Query { epoch } => epoch.unwrap_or(master.latest().epoch),
@@ -64,7 +64,7 @@ impl MasterLeader {
             groups: groups.collect(),
             history,
             forecast: None,
-            outlook: (asked == master.latest().epoch).then(outlook).flatten().map(Box::new),
+            outlook: (asked == master.latest().epoch).then(plan_status).flatten().map(Box::new),
             backups: matches!(operation, PlacementOperation::Backups { .. })
                 .then(|| master.catalogue().backups.clone()),
         })

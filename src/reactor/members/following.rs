@@ -37,7 +37,7 @@ use super::replacement::{mismatched_member, record_incarnations, replace_member}
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::GroupError;
-use crate::messages::whereabouts::GroupLocation;
+use crate::messages::location::GroupLocation;
 use crate::movement::Movement;
 use crate::replica::Replica;
 
@@ -58,7 +58,7 @@ enum MembershipStep {
         voters: Vec<NodeId>,
         learners: Vec<NodeId>,
     },
-    /// Log that the group has the members of this epoch.
+    /// Record in the log that the group has completed the membership change of this map epoch.
     MarkConverged {
         epoch: u64,
     },
@@ -74,7 +74,7 @@ impl MembersView<'_> {
         if let Some((node, incarnation)) = self.mismatched_member() {
             Some(MembershipStep::AdmitIncarnation(node, incarnation))
         } else if info.id.lane() > 0 {
-            self.step_towards_group()
+            self.step_towards_base_group()
         } else if self.must_follow_map() {
             self.step_towards_map(info)
         } else if self.members_differ() {
@@ -109,7 +109,7 @@ impl MembersView<'_> {
             let has_more = configuration.is_staged() || !configuration.learners.is_empty();
             return configuration.voters != replica.membership.map_members || has_more;
         }
-        let known = replica.slots.has_begun() && !replica.membership.map_members.is_empty();
+        let known = replica.slots.has_first_epoch() && !replica.membership.map_members.is_empty();
         known && (configuration.voters != replica.membership.map_members || self.must_follow_map())
     }
 
@@ -123,7 +123,7 @@ impl MembersView<'_> {
     fn must_follow_map(&self) -> bool {
         let configuration = self.replica.raft.configuration();
         let is_to_go = |learner: &NodeId| self.core.map.draining.contains(learner);
-        // While a change is staged, some learners are future voters.
+        // Keep learners while a membership change is pending, because some of them await promotion.
         let has_to_drop = !configuration.is_staged() && configuration.learners.iter().any(is_to_go);
         self.map_decides_voters() || has_to_drop
     }
@@ -139,8 +139,8 @@ impl MembersView<'_> {
         let configuration = raft.configuration();
         // A staged change (learners awaiting promotion) will change the voters by itself, unless it is undone.
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
-        let has_them = configuration.voters == info.members && configuration.learners.is_empty();
-        let is_settled = !changes && has_them && raft.is_configuration_committed();
+        let matches_map = configuration.voters == info.members && configuration.learners.is_empty();
+        let is_settled = !changes && matches_map && raft.is_configuration_committed();
         if is_settled {
             let settle = MembershipStep::MarkConverged { epoch: info.members_epoch };
             return self.lanes_have_members(&info.members, info.id).then_some(settle);
@@ -151,19 +151,18 @@ impl MembersView<'_> {
 
     /// Returns the next configuration change towards `voters` and `learners`.
     fn change_towards(&self, voters: &[NodeId], learners: &[NodeId]) -> MembershipStep {
-        let present = self.replica.raft.configuration();
+        let current = self.replica.raft.configuration();
         let (voters, learners) = match self.without_awaited_voters(voters) {
             Some(remaining) => {
                 let stays = |node: &NodeId| voters.contains(node) || learners.contains(node);
-                (remaining, present.learners.iter().copied().filter(stays).collect())
+                (remaining, current.learners.iter().copied().filter(stays).collect())
             }
             None => (voters.to_vec(), learners.to_vec()),
         };
-        // A staged change may wait for ever for a node that the map has given up, so it is undone
-        // first.
-        let to_others = present.is_staged() && present.voters_next != voters;
+        // Cancel a pending change to other voters first: it may wait forever for a node that the map has dropped.
+        let to_others = current.is_staged() && current.voters_next != voters;
         MembershipStep::ChangeMembers {
-            voters: if to_others { present.voters.clone() } else { voters },
+            voters: if to_others { current.voters.clone() } else { voters },
             learners,
         }
     }
@@ -174,10 +173,10 @@ impl MembersView<'_> {
     /// answered it. A dead voter normally stays until its successor votes, so here it must be removed first.
     fn without_awaited_voters(&self, wanted: &[NodeId]) -> Option<Vec<NodeId>> {
         let (raft, core) = (&self.replica.raft, self.core);
-        let present = raft.configuration();
+        let current = raft.configuration();
         // Every new replica counts as possibly missing data while it catches up, so consider only caught-up learners.
         let needed =
-            if present.voters_next == wanted { raft.configuration_index() } else { Index(1) };
+            if current.voters_next == wanted { raft.configuration_index() } else { Index(1) };
         let waits = |&node: &NodeId| {
             wanted.contains(&node)
                 && core.peers.is_up(node)
@@ -185,9 +184,9 @@ impl MembersView<'_> {
                 && raft.match_index(node) >= Some(needed)
         };
         let stays = |&node: &NodeId| wanted.contains(&node) || core.is_reachable(node);
-        let remaining: Vec<NodeId> = present.voters.iter().copied().filter(stays).collect();
-        let is_majority = 2 * remaining.len() > present.voters.len();
-        (remaining != present.voters && is_majority && present.learners.iter().any(waits))
+        let remaining: Vec<NodeId> = current.voters.iter().copied().filter(stays).collect();
+        let is_majority = 2 * remaining.len() > current.voters.len();
+        (remaining != current.voters && is_majority && current.learners.iter().any(waits))
             .then_some(remaining)
     }
 
@@ -199,7 +198,7 @@ impl MembersView<'_> {
         })
     }
 
-    fn step_towards_group(&self) -> Option<MembershipStep> {
+    fn step_towards_base_group(&self) -> Option<MembershipStep> {
         let wanted = self.base_group_members()?;
         // After a restart this core knows only the founding members or those of a snapshot, which may be long outdated.
         let known = self.core.directory.find(self.replica.group.base())?;

@@ -1,14 +1,14 @@
 //! Which nodes hold each group, and which replicas this core therefore hosts.
 //!
 //! Owns the core's [`MembershipChecks`]. Creates and retires replicas (`presence`), keeps `state::directory` current
-//! (`whereabouts`), and changes a group's members for the map (`following`) or for an administrator (`operations`,
+//! (`locations`), and changes a group's members for the map (`following`) or for an administrator (`operations`,
 //! `replacement`).
 
 mod following;
+pub(crate) mod locations;
 pub(crate) mod operations;
 pub(crate) mod presence;
 pub(crate) mod replacement;
-pub(crate) mod whereabouts;
 
 use sunstar_base::Time;
 

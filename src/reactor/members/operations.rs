@@ -30,7 +30,7 @@ pub(crate) fn execute_operation(
         GroupOperation::Members {} => {}
         GroupOperation::Transfer { node } => {
             hand_over(host, now, i, *node)?;
-            // The map must prefer the new leader, or leadership would soon go back.
+            // Make the new leader the map's preferred leader. Otherwise leadership would soon be transferred back.
             let command = Command::SetLeader { group, leader: *node };
             if !command.chooses_lane_leader()
                 || host.core.cluster_version().rules().keeps_lane_leaders()
@@ -42,10 +42,10 @@ pub(crate) fn execute_operation(
             replace_member(host, now, i, *node, *incarnation)?;
         }
         change => {
-            let present = host.replicas[i].raft.configuration();
-            let mut target = target_configuration(group, present, change)?;
+            let current = host.replicas[i].raft.configuration();
+            let mut target = target_configuration(group, current, change)?;
             record_incarnations(host, i, &mut target);
-            check_manual_change(group, present, &target)?;
+            check_manual_change(group, current, &target)?;
             change_members(host, now, i, &target)?;
         }
     }
@@ -74,9 +74,9 @@ pub(super) fn change_members(
     i: usize,
     target: &Configuration,
 ) -> Result<(), GroupRefusal> {
-    let present = host.replicas[i].raft.configuration();
-    let new: Vec<NodeId> = target.members().filter(|&node| !present.is_member(node)).collect();
-    // A group cannot leave a draining node until its lanes have caught up with its members.
+    let current = host.replicas[i].raft.configuration();
+    let new: Vec<NodeId> = target.members().filter(|&node| !current.is_member(node)).collect();
+    // A lane may add a draining node: its group cannot leave that node until all lanes have the group's members.
     let is_lane = host.replicas[i].group.lane() > 0;
     new.into_iter().try_for_each(|node| check_reachable(&host.core, node, is_lane))?;
     let wall = host.log_time(i, now);
@@ -129,10 +129,10 @@ pub(crate) fn describe_members(host: &Host, i: usize) -> GroupMembers {
 /// The configuration that an operation leads to from the one in force.
 fn target_configuration(
     group: GroupId,
-    present: &Configuration,
+    current: &Configuration,
     operation: &GroupOperation,
 ) -> Result<Configuration, GroupRefusal> {
-    let mut target = present.without_staging();
+    let mut target = current.without_staging();
     let is_learner = |target: &Configuration, node| target.learners.contains(&node);
     let is_voter = |target: &Configuration, node| target.voters.contains(&node);
     match *operation {
@@ -152,7 +152,7 @@ fn target_configuration(
             target.learners.retain(|&learner| learner != node);
             insert_sorted(&mut target.voters, node);
         }
-        GroupOperation::Remove { node } if !present.is_member(node) => {
+        GroupOperation::Remove { node } if !current.is_member(node) => {
             let message = format!("{node} does not belong to {group}");
             return Err(refusal(GroupError::NotAMember, message));
         }
@@ -160,7 +160,7 @@ fn target_configuration(
             target.learners.retain(|&learner| learner != node);
             target.voters.retain(|&voter| voter != node);
         }
-        GroupOperation::Set { ref voters } => target = with_voters(present, voters),
+        GroupOperation::Set { ref voters } => target = with_voters(current, voters),
     }
     if target.voters.is_empty() {
         let message = format!("nobody would vote in {group}");
@@ -169,14 +169,14 @@ fn target_configuration(
     Ok(target)
 }
 
-pub(super) fn with_voters(present: &Configuration, voters: &[NodeId]) -> Configuration {
-    let mut target = present.without_staging();
+pub(super) fn with_voters(current: &Configuration, voters: &[NodeId]) -> Configuration {
+    let mut target = current.without_staging();
     target.voters.clear();
     for &voter in voters {
         insert_sorted(&mut target.voters, voter);
     }
     // Remove learners that become voters, and those that were added only for a promotion that is now cancelled.
-    let staged = &present.voters_next;
+    let staged = &current.voters_next;
     target.learners.retain(|it| !voters.contains(it) && !staged.contains(it));
     target
 }
@@ -185,7 +185,7 @@ pub(super) fn with_voters(present: &Configuration, voters: &[NodeId]) -> Configu
 /// follows its group.
 fn check_manual_change(
     group: GroupId,
-    present: &Configuration,
+    current: &Configuration,
     target: &Configuration,
 ) -> Result<(), GroupRefusal> {
     let base = group.base();
@@ -194,7 +194,7 @@ fn check_manual_change(
         let remedy = format!("change the members of {base}");
         return Err(refusal(GroupError::Refused, message).with_remedy(remedy));
     }
-    if group != META || present.voters == target.voters {
+    if group != META || current.voters == target.voters {
         return Ok(());
     }
     let message = format!("{META} keeps the shard map, which itself says who holds {META}");

@@ -28,7 +28,7 @@ use sunstar_wire::peer::{PeerBody, PeerMessage};
 use super::MembershipChecks;
 use crate::core::Core;
 use crate::host::Host;
-use crate::merging::outlet::report_lane_removed;
+use crate::merging::lane_sender::report_lane_removed;
 use crate::recovery::{self, losses};
 use crate::replica::Replica;
 use crate::state::membership::{Presence, PresenceInputs};
@@ -54,15 +54,14 @@ impl Replica {
         let forgotten = reactor.map.group(self.group).is_none();
         let (_, committed) = raft.committed_configuration();
         let member = raft.configuration().is_member(node) || committed.is_member(node);
-        let place = raft.configuration_place();
-        let excluded = !member || reactor.directory.excludes(self.group, node, place);
+        let position = raft.configuration_place();
+        let excluded = !member || reactor.directory.excludes(self.group, node, position);
         forgotten || raft.role() != RoleKind::Leader && excluded
     }
 }
 
 impl MembershipChecks {
-    /// Begins an empty replica of a group that has none here, if `message` comes from its leader.
-    /// Returns its position.
+    /// Creates an empty replica of a group not hosted here, if `message` is from its leader. Returns its position.
     pub(crate) fn create_replica(
         &mut self,
         host: &mut Host,
@@ -175,14 +174,14 @@ fn retire(host: &mut Host, now: Time, i: usize) {
     let salt = host.core.next_id();
     let replica = &mut host.replicas[i];
     let (group, hard_state) = (replica.group, replica.raft.hard_state());
-    let doubt = losses::loss_after_retiring(replica.raft.doubt());
+    let loss = losses::loss_after_retiring(replica.raft.doubt());
     assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
     replica.abandon_suspended(&mut host.core);
     replica.refuse_all_requests(&mut host.core);
     replica.abort_receiving(&mut host.core);
     host.core.persistence.stage_retirement(group);
     let mut vacant =
-        recovery::placeholder_replica(now, &host.core.config, group, hard_state, doubt, salt);
+        recovery::placeholder_replica(now, &host.core.config, group, hard_state, loss, salt);
     vacant.follow_map(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
     // Keep these fields, because `host.touched_replicas` and the timer table still list this position.
@@ -211,10 +210,10 @@ pub(crate) fn bootstrap_groups(host: &mut Host, now: Time) {
         .filter(|info| info.founders.contains(&node) && ShardMap::home_core(info.id, smp) == core);
     for info in ours.filter(|info| !host.replica_indices.contains_key(&info.id)).collect::<Vec<_>>()
     {
-        let (mut replica, doubt) = recovery::founding_replica(now, &host.core.config, info);
+        let (mut replica, loss) = recovery::founding_replica(now, &host.core.config, info);
         assert_eq!(replica.membership.presence, Presence::Hosted, "{}", info.id);
-        let is_certain = doubt.is_none();
-        if let Some(record) = doubt {
+        let is_certain = loss.is_none();
+        if let Some(record) = loss {
             host.core.persistence.log_mut().stage_data_loss(info.id, record);
         }
         replica.follow_map(&map);

@@ -23,7 +23,7 @@ pub(crate) fn accepts_sender(host: &Host, i: usize, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
     !message.body.is_counted()
         || is_planted(PlantedBug::AnyIncarnationCounts)
-        || host.core.peers.trusts(configuration, message.from)
+        || host.core.peers.trusts_incarnation(configuration, message.from)
 }
 
 /// Returns a member that runs with a different incarnation than `members` expect, and should be admitted with it.
@@ -98,7 +98,9 @@ fn check_majority_without(
 ) -> Result<(), GroupRefusal> {
     let answers = |&&voter: &&NodeId| {
         voter == core.config.node
-            || voter != node && core.peers.is_up(voter) && core.peers.trusts(members, voter)
+            || voter != node
+                && core.peers.is_up(voter)
+                && core.peers.trusts_incarnation(members, voter)
     };
     let others = members.voters.iter().filter(answers).count();
     if !members.voters.contains(&node) || 2 * others > members.voters.len() {
@@ -111,14 +113,14 @@ fn check_majority_without(
 
 /// Records each new member's current incarnation in `target`, so that only that incarnation is admitted.
 pub(super) fn record_incarnations(host: &Host, i: usize, target: &mut Configuration) {
-    let (present, config) = (host.replicas[i].raft.configuration(), &host.core.config);
-    let of = |node| {
-        if present.is_member(node) {
-            return present.incarnation_of(node);
+    let (current, config) = (host.replicas[i].raft.configuration(), &host.core.config);
+    let incarnation_of = |node| {
+        if current.is_member(node) {
+            return current.incarnation_of(node);
         }
         let reached = host.core.peers.identity(node).map(|identity| identity.0);
         if node == config.node { Some(config.incarnation) } else { reached }
     };
-    let named = target.members().filter_map(|node| Some((node, of(node)?)));
-    target.incarnations = named.collect();
+    let incarnations = target.members().filter_map(|node| Some((node, incarnation_of(node)?)));
+    target.incarnations = incarnations.collect();
 }

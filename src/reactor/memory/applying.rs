@@ -18,7 +18,7 @@ use sunstar_wire::peer::MemoryMessage;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::state::memory::gate::MemoryStall;
+use crate::state::memory::apply_gate::MemoryStall;
 
 /// The divisor N: a member honours an earlier reservation unless its `--memory` has since dropped by more than 1/N.
 const TOLERATED_LIMIT_DROP_DIVISOR: u64 = 5;
@@ -32,7 +32,7 @@ impl Replica {
     pub(crate) fn may_apply(&mut self, core: &mut Core, now: Time) -> bool {
         let Some(first) = self.output.committed.first() else { return true };
         let is_own = self.is_leader() && first.term == self.raft.term();
-        // Entries of lanes are checked when they are merged.
+        // In a multi-lane group, memory is checked later, when the entries of its logs are merged.
         if is_own && !self.waits_to_apply() || self.is_multi_lane() {
             return true;
         }
@@ -148,7 +148,9 @@ impl Replica {
 #[inline]
 pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
     let replica = &host.replicas[i];
-    if replica.is_stalled() || replica.memory.apply_gate.is_paused && host.exceeds_in_flight(0) {
+    if replica.is_memory_stalled()
+        || replica.memory.apply_gate.is_paused && host.exceeds_in_flight(0)
+    {
         Fitness::Exhausted
     } else if replica.lanes.is_saturated() || is_backlogged(host, replica) {
         Fitness::Saturated
@@ -168,7 +170,11 @@ fn is_backlogged(host: &Host, replica: &Replica) -> bool {
 /// Returns the state size limit that an entry carries; 0 if this node has already reserved memory for it.
 #[inline]
 fn unreserved_size(payload: &[u8], core: &Core) -> u64 {
-    let Some(allowance) = GrowthLimitView::from_entry(payload) else { return 0 };
-    let keeps = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
-    if allowance.node_memory(core.config.node).is_some_and(keeps) { 0 } else { allowance.bytes_max }
+    let Some(size_limit) = GrowthLimitView::from_entry(payload) else { return 0 };
+    let honours = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
+    if size_limit.node_memory(core.config.node).is_some_and(honours) {
+        0
+    } else {
+        size_limit.bytes_max
+    }
 }

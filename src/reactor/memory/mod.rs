@@ -8,7 +8,7 @@
 //! # The model
 //! ```text
 //!  --memory ──rounds──▶ a core's share ──requests──▶ a replica's reservation ──offers──▶ the entry's allowance
-//!            (`bank`)     (`share`)   (`reservations`)                       (`asking`)   the least of all members
+//!            (`bank`)     (`share`)   (`reservations`)                       (`reserver`)   the least of all members
 //! ```
 //! The replica that proposes a group's commands asks every member to reserve a size for the state, ahead of use, and
 //! writes the smallest offer into each entry as its *allowance*. A command that needs more is undone and deferred. Its
@@ -17,15 +17,15 @@
 //! refusal is valid only briefly, and then the proposer asks again, so no member has to remember whom to notify when
 //! memory is freed.
 //!
-//! While slots leave a full node, or are about to, commands are deferred for longer (`relief`).
+//! While slots leave a full node, or are about to, commands are deferred for longer (`deferral`).
 //!
 //! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them
 //! as far as it has free memory, and *stalls* otherwise (`applying`). Copies of states have their own budget
 //! (`images`).
 //!
 //! All that is about `--memory`, and counts a whole state: its *data*, and its *working memory* (`docs/memory.md`). The
-//! cluster's `maxmemory` counts only data. Leaders evict keys for it, or reject writes that add data (`evicting`,
-//! `surveying`).
+//! cluster's `maxmemory` counts only data. Leaders evict keys for it, or reject writes that add data (`eviction`,
+//! `eviction_poll`).
 //!
 //! **Invariant:** the shares of a node's cores add up to `--memory` at most, and no reservation grows beyond its core's
 //! share. Nothing here is durable, and only the allowance is replicated. An idle group costs no message and no timer.
@@ -33,11 +33,11 @@
 //! The accounts are in `state::memory`, with the `bank` and the members' `offers`.
 
 pub(crate) mod applying;
-mod asking;
-pub(crate) mod evicting;
-mod relief;
+mod deferral;
+pub(crate) mod eviction;
+mod eviction_poll;
 mod reservations;
+mod reserver;
 mod share;
 pub(crate) mod shrinking;
-mod surveying;
 pub(crate) mod turn;

@@ -35,11 +35,11 @@ impl Replica {
         let indices = self.raft.first_index().0..=self.raft.last_index().0;
         let entries = indices.rev().map_while(|index| self.raft.entry(Index(index)));
         for entry in entries.filter(|entry| entry.kind == EntryKind::Command) {
-            if let Some(allowance) = GrowthLimitView::from_entry(&entry.payload) {
+            if let Some(size_limit) = GrowthLimitView::from_entry(&entry.payload) {
                 self.memory.expects_size_limits = true;
                 if !self.lanes.is_stateless() && entry.index > self.last_applied_in_log().0 {
                     let until = Expiry::Applied(entry.term, entry.index);
-                    let reservation = ExpiringReservation { bytes: allowance.bytes_max, until };
+                    let reservation = ExpiringReservation { bytes: size_limit.bytes_max, until };
                     self.memory.reservations.expiring.push(reservation);
                 }
                 break;
@@ -59,7 +59,7 @@ impl Replica {
         now: Time,
         node: NodeId,
         term: Term,
-        ask: Reserve,
+        request: Reserve,
     ) {
         let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
         let at = by_node.iter().position(|it| it.node == node).unwrap_or_else(|| {
@@ -67,25 +67,25 @@ impl Replica {
             by_node.len() - 1
         });
         let reservation = &mut by_node[at];
-        if (term, ask.number) < (reservation.term, reservation.request.number) {
+        if (term, request.number) < (reservation.term, reservation.request.number) {
             return;
         }
-        let ceiling = ask.desired.max(ask.needed);
+        let ceiling = request.desired.max(request.needed);
         if reservation.bytes > ceiling {
             let later = Expiry::Time(now + core.config.heartbeat_interval);
-            let until = ask.fence.map_or(later, |fence| Expiry::Applied(term, fence));
+            let until = request.fence.map_or(later, |fence| Expiry::Applied(term, fence));
             expiring.push(ExpiringReservation { bytes: reservation.bytes, until });
             reservation.bytes = ceiling;
         }
-        if (term, ask.number) > (reservation.term, reservation.request.number) {
+        if (term, request.number) > (reservation.term, reservation.request.number) {
             reservation.round = None;
         }
-        (reservation.term, reservation.request, reservation.last_answer) = (term, ask, None);
+        (reservation.term, reservation.request, reservation.last_answer) = (term, request, None);
         self.expire_reservations(core, now);
         let is_first = core.memory.waiting_groups.first().is_none_or(|&first| first == self.group);
-        let mut lack = core.memory.share.demand;
-        if self.answer_requests(core, now, is_first, &mut lack) {
-            core.memory.share.demand = lack;
+        let mut demand = core.memory.share.demand;
+        if self.answer_memory_requests(core, now, is_first, &mut demand) {
+            core.memory.share.demand = demand;
             if !core.memory.waiting_groups.contains(&self.group) {
                 core.memory.waiting_groups.push(self.group);
             }
@@ -95,41 +95,41 @@ impl Replica {
     }
 
     /// Reserves as much as possible for the open requests, and answers them. Returns whether any still waits, and adds
-    /// their shortfall to `lack`. `is_first` means that no other group has waited longer.
-    pub(super) fn answer_requests(
+    /// their shortfall to `demand`. `is_first` means that no other group has waited longer.
+    pub(super) fn answer_memory_requests(
         &mut self,
         core: &mut Core,
         now: Time,
         is_first: bool,
-        lack: &mut MemoryDemand,
+        demand: &mut MemoryDemand,
     ) -> bool {
         let mut offers = Vec::new();
         for at in 0..self.memory.reservations.by_node.len() {
-            if self.memory.reservations.by_node[at].is_open() {
-                offers.extend(self.answer_request(core, now, at, is_first, lack));
+            if self.memory.reservations.by_node[at].is_pending() {
+                offers.extend(self.answer_memory_request(core, now, at, is_first, demand));
             }
         }
-        let waits = self.memory.reservations.by_node.iter().any(Reservation::is_open);
+        let waits = self.memory.reservations.by_node.iter().any(Reservation::is_pending);
         for (node, offer) in offers {
             self.send_memory_message(core, now, node, MemoryMessage::Offer(offer));
         }
         waits
     }
 
-    /// Reserves as much memory as possible for one request. Returns the offer to send, if its verdict has changed.
-    fn answer_request(
+    /// Reserves as much memory as possible for one request. Returns the offer to send, if its status has changed.
+    fn answer_memory_request(
         &mut self,
         core: &mut Core,
         now: Time,
         at: usize,
         is_first: bool,
-        lack: &mut MemoryDemand,
+        demand: &mut MemoryDemand,
     ) -> Option<(NodeId, MemoryOffer)> {
         self.update_usage(core);
         let (ask, state) = (self.memory.reservations.by_node[at].request, self.machine.bytes());
         // The size that the state could reach if no other group had a reservation.
         let limit = core.config.memory_max.saturating_sub(core.node_usage() - state);
-        let ReservationTarget { required: must, desired } = target_sizes(&ask, limit, core);
+        let ReservationTarget { required, desired } = target_sizes(&ask, limit, core);
         // Memory that was released for waiting groups must not be reserved again before those groups get it.
         let reservations = &self.memory.reservations;
         let held = state.max(if core.is_memory_contended() {
@@ -139,10 +139,10 @@ impl Replica {
         });
         let free =
             if is_first || !core.is_memory_contended() { core.reservable_bytes() } else { 0 };
-        let sure = must.min(held + free).max(held);
+        let guaranteed = required.min(held + free).max(held);
         // Leave half of the free memory for other groups, or all of it while any group waits for memory.
-        let ahead = if core.is_memory_contended() { 0 } else { (held + free - sure) / 2 };
-        let bytes = desired.min(sure + ahead);
+        let ahead = if core.is_memory_contended() { 0 } else { (held + free - guaranteed) / 2 };
+        let bytes = desired.min(guaranteed + ahead);
         let reservation = &mut self.memory.reservations.by_node[at];
         reservation.bytes = reservation.bytes.max(bytes);
 
@@ -150,44 +150,45 @@ impl Replica {
         let is_short = bytes < ask.desired.max(ask.needed);
         let round =
             is_short.then(|| *reservation.round.get_or_insert_with(|| core.request_rebalance()));
-        let is_known = round.is_none_or(|round| core.memory.share.has_completed(round));
+        let is_known = round.is_none_or(|round| core.memory.share.has_completed_round(round));
         let timeout = core.config.election_timeout.max(RECLAIM_TIMEOUT_MIN);
-        let wait = reservation.reclaim_wait.filter(|&(_, lapses)| now < lapses);
+        let wait = reservation.reclaim_wait.filter(|&(_, expires_at)| now < expires_at);
         let until = wait.map_or(now + timeout, |(until, _)| until);
         let brief = core.config.heartbeat_interval;
         let verdict = if !is_known {
             reservation.last_answer
-        } else if bytes < must && bytes >= ask.least && now + timeout >= until + brief {
+        } else if bytes < required && bytes >= ask.least && now + timeout >= until + brief {
             // Stop waiting for other groups to release memory, because the request's minimum is met and may suffice.
             Some(ReservationStatus::Enough)
-        } else if bytes < must && now < until {
+        } else if bytes < required && now < until {
             Some(ReservationStatus::Pending)
         } else if bytes < ask.needed {
-            Some(shortage_verdict(core, now, &ask, if ask.least > limit { limit } else { bytes }))
+            Some(evict_or_refuse(core, now, &ask, if ask.least > limit { limit } else { bytes }))
         } else {
             Some(ReservationStatus::Enough)
         };
         reservation.reclaim_wait = if ask.needed == 0 {
-            // A group that yields briefly requests nothing. If that reset its timeout, two groups could alternate forever.
-            wait.map(|(until, lapses)| (until, lapses.min(now + brief)))
+            // Keep the deadline while a group briefly withdraws its request. Otherwise two groups could alternate forever.
+            wait.map(|(until, expires_at)| (until, expires_at.min(now + brief)))
         } else {
-            (bytes < must && verdict != Some(ReservationStatus::Enough))
+            (bytes < required && verdict != Some(ReservationStatus::Enough))
                 .then_some((until, now + timeout))
         };
-        let is_news = std::mem::replace(&mut reservation.last_answer, verdict) != verdict;
-        if reservation.is_open() {
-            lack.needed = lack.needed.saturating_add(must.saturating_sub(bytes));
-            lack.wanted_bytes =
-                lack.wanted_bytes.saturating_add(2 * (desired - must.max(bytes).min(desired)));
+        let is_new = std::mem::replace(&mut reservation.last_answer, verdict) != verdict;
+        if reservation.is_pending() {
+            demand.needed = demand.needed.saturating_add(required.saturating_sub(bytes));
+            demand.wanted_bytes = demand
+                .wanted_bytes
+                .saturating_add(2 * (desired - required.max(bytes).min(desired)));
         }
         let (node, memory) = (reservation.node, core.config.memory_max);
         self.memory.reservations.update_bytes();
         self.update_usage(core);
         if verdict == Some(ReservationStatus::Pending) {
-            let again = now + core.config.heartbeat_interval;
-            self.memory.schedule_check(&mut core.memory, self.group, again);
+            let retry_at = now + core.config.heartbeat_interval;
+            self.memory.schedule_check(&mut core.memory, self.group, retry_at);
         }
-        let verdict = verdict.filter(|_| is_news)?;
+        let verdict = verdict.filter(|_| is_new)?;
         Some((node, MemoryOffer { number: ask.number, bytes, verdict, memory }))
     }
 
@@ -198,7 +199,7 @@ impl Replica {
         by_node.retain(|reservation| !reservation.has_expired(term));
         let mut next = None;
         expiring.retain(|expiring| match expiring.until {
-            Expiry::Applied(its, index) => applied < index && term <= its,
+            Expiry::Applied(entry_term, index) => applied < index && term <= entry_term,
             Expiry::Time(at) => {
                 next = next.or((now < at).then_some(at));
                 now < at
@@ -216,9 +217,11 @@ impl Replica {
         let (own, state) = (core.config.node, self.machine.bytes());
         let configuration = self.raft.configuration();
         let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
-        let is_there =
+        let is_reachable =
             |node| node == own || core.peers.is_up(node) && configuration.is_member(node);
-        for gone in by_node.extract_if(.., |it| it.request.fence.is_none() && !is_there(it.node)) {
+        for gone in
+            by_node.extract_if(.., |it| it.request.fence.is_none() && !is_reachable(it.node))
+        {
             let until = Expiry::Time(now + core.config.heartbeat_interval);
             expiring.push(ExpiringReservation { bytes: gone.bytes, until });
         }
@@ -226,7 +229,7 @@ impl Replica {
         let memory = &core.memory;
         let is_first = memory.waiting_groups.first() == Some(&self.group)
             && !memory.share.has_lower_priority();
-        let idle = by_node.iter().filter(|it| it.bytes > state && !(is_first && it.is_open()));
+        let idle = by_node.iter().filter(|it| it.bytes > state && !(is_first && it.is_pending()));
         for node in idle.map(|reservation| reservation.node).collect::<Vec<_>>() {
             self.send_memory_message(core, now, node, MemoryMessage::Reclaim);
         }
@@ -234,27 +237,27 @@ impl Replica {
     }
 }
 
-/// Returns the verdict on a memory request that needs more than the available state size, `can_have`.
-fn shortage_verdict(core: &mut Core, now: Time, ask: &Reserve, can_have: u64) -> ReservationStatus {
-    let [needs, lacks] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
+/// Requests eviction for a memory request that exceeds the available state size `can_have`, or else refuses it.
+fn evict_or_refuse(core: &mut Core, now: Time, ask: &Reserve, can_have: u64) -> ReservationStatus {
+    let [needs, missing] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
     // Do not reject a command that has no shortfall yet: its retry may run to completion, and then justify eviction.
-    let may_evict = !ask.no_eviction || lacks == 0;
-    may_evict.then(|| core.request_eviction(now, [needs, lacks])).flatten().unwrap_or_else(|| {
+    let may_evict = !ask.no_eviction || missing == 0;
+    may_evict.then(|| core.request_eviction(now, [needs, missing])).flatten().unwrap_or_else(|| {
         core.record_memory_refusal(ask.needed.saturating_sub(ask.size));
         ReservationStatus::Exhausted
     })
 }
 
-fn target_sizes(ask: &Reserve, limit: u64, core: &Core) -> ReservationTarget {
-    let desired = ask.desired.max(ask.needed).min(limit);
-    let free = limit.saturating_sub(ask.size);
-    let required = if ask.least <= limit {
-        ask.needed.min(limit)
+fn target_sizes(request: &Reserve, limit: u64, core: &Core) -> ReservationTarget {
+    let desired = request.desired.max(request.needed).min(limit);
+    let free = limit.saturating_sub(request.size);
+    let required = if request.least <= limit {
+        request.needed.min(limit)
     } else if free < core.config.memory_max / NEARLY_FULL_DIVISOR {
         0
     } else {
         // The large command cannot fit, but reserve a little so that the group's smaller commands still succeed.
-        (ask.size + free / (4 * core.memory.node_replicas())).min(desired)
+        (request.size + free / (4 * core.memory.node_replicas())).min(desired)
     };
     ReservationTarget { required, desired }
 }

@@ -3,9 +3,9 @@
 use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
-use crate::messages::memory::{CoreShare, CoreStats, MemoryBody, MemoryMessage, UsageBytes};
+use crate::messages::memory::{CoreMemoryReport, CoreShare, MemoryBody, MemoryMessage, UsageBytes};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::memory::bank::divide_memory;
+use crate::state::memory::balancer::divide_memory;
 use crate::state::memory::share::BALANCER_CORE;
 
 /// The divisor N: the unreported usage of all cores together stays below about 1/N of the node's memory.
@@ -53,7 +53,7 @@ impl Core {
 
     /// Whether the node's memory has been divided among its cores, which happens once all have loaded their logs.
     pub(super) const fn has_memory_share(&self) -> bool {
-        self.is_only_core() || self.memory.share.has_completed(1)
+        self.is_only_core() || self.memory.share.has_completed_round(1)
     }
 
     /// Whether some request on the node waits for more memory than is free.
@@ -128,34 +128,35 @@ impl Core {
     }
 
     fn should_report_usage(&self) -> bool {
-        let (usage, CoreStats { usage: told, demand }) =
+        let (usage, CoreMemoryReport { usage: reported, demand }) =
             (self.memory_usage(), self.memory.share.last_report);
         // Report when a shortage begins or ends, so that the other cores start or stop releasing memory.
         let needs = self.memory.share.demand.needed > 0;
-        let is_settled = self.memory.share.has_completed(self.memory.share.reports_sent);
+        let is_settled = self.memory.share.has_completed_round(self.memory.share.reports_sent);
         if is_settled && needs != (demand.needed > 0 && self.budget().is_contended) {
             return true;
         }
-        if usage == told {
+        if usage == reported {
             return false;
         }
         let smp = u64::from(self.config.smp);
-        let much_of =
+        let threshold_for =
             |limit: u64| (limit / UNREPORTED_USAGE_DIVISOR / smp).max(USAGE_CHANGE_BYTES_MIN);
         // The closer usage is to a limit, the smaller the change that must be reported.
         let near = |limit: u64, total| {
-            (limit.abs_diff(total) / 2 / smp).clamp(USAGE_CHANGE_BYTES_MIN, much_of(limit))
+            (limit.abs_diff(total) / 2 / smp).clamp(USAGE_CHANGE_BYTES_MIN, threshold_for(limit))
         };
         let (memory, limit) = (self.config.memory_max, self.data_limit());
-        let (much, kept) =
-            (much_of(memory), |it: UsageBytes| it.data_bytes - it.evictable - it.pending_removal);
-        usage.state_bytes.abs_diff(told.state_bytes) >= near(memory, self.node_usage())
-            || usage.data_bytes.abs_diff(told.data_bytes) >= near(limit, self.node_data_bytes())
-            || kept(usage).abs_diff(kept(told)) >= near(limit, self.unevictable_bytes())
-            || (usage.evictable == 0) != (told.evictable == 0)
-            || usage.incoming_snapshots.abs_diff(told.incoming_snapshots) >= much
-            || usage.cow_images.abs_diff(told.cow_images) >= much
-            || usage.total < told.total && self.budget().is_contended
+        let (threshold, kept) = (threshold_for(memory), |it: UsageBytes| {
+            it.data_bytes - it.evictable - it.pending_removal
+        });
+        usage.state_bytes.abs_diff(reported.state_bytes) >= near(memory, self.node_usage())
+            || usage.data_bytes.abs_diff(reported.data_bytes) >= near(limit, self.node_data_bytes())
+            || kept(usage).abs_diff(kept(reported)) >= near(limit, self.unevictable_bytes())
+            || (usage.evictable == 0) != (reported.evictable == 0)
+            || usage.incoming_snapshots.abs_diff(reported.incoming_snapshots) >= threshold
+            || usage.cow_images.abs_diff(reported.cow_images) >= threshold
+            || usage.total < reported.total && self.budget().is_contended
     }
 
     pub(crate) fn handle_memory_message(&mut self, now: Time, from: CoreId, body: &MemoryMessage) {
@@ -176,8 +177,8 @@ impl Core {
         match body {
             MemoryBody::RebalanceRequest => self.memory.share.balancer.request_round(),
             MemoryBody::CollectUsage => self.memory.share.report_requested = true,
-            MemoryBody::UsageReport(tally) => self.handle_usage_report(now, from, tally),
-            MemoryBody::AssignedShare(portion) => self.set_memory_allotment(portion),
+            MemoryBody::UsageReport(stats) => self.handle_usage_report(now, from, stats),
+            MemoryBody::AssignedShare(share) => self.set_memory_allotment(share),
             MemoryBody::Shortfall(shortfall) => self.record_shortfall(shortfall),
             MemoryBody::EvictionPoll => {
                 pressure.eviction_poll_requested = true;
@@ -186,9 +187,9 @@ impl Core {
             MemoryBody::EvictionReports(reports) => {
                 self.handle_eviction_reports(now, from, reports);
             }
-            MemoryBody::EvictionQuotas(quotas, spared) => {
+            MemoryBody::EvictionQuotas(quotas, in_use) => {
                 (pressure.quotas, pressure.in_use_bytes) =
-                    (quotas, (spared, now + IN_USE_REPORT_TTL));
+                    (quotas, (in_use, now + IN_USE_REPORT_TTL));
                 pressure.schedule_eviction_check(now);
             }
         }
@@ -198,24 +199,24 @@ impl Core {
         let usage = self.memory_usage();
         let share = &mut self.memory.share;
         share.allotment.bytes = share.allotment.bytes.min(usage.total);
-        let tally = CoreStats { usage, demand: share.demand };
-        (share.last_report, share.reports_sent) = (tally, share.reports_sent + 1);
-        self.send_to(now, BALANCER_CORE, MemoryBody::UsageReport(tally));
+        let stats = CoreMemoryReport { usage, demand: share.demand };
+        (share.last_report, share.reports_sent) = (stats, share.reports_sent + 1);
+        self.send_to(now, BALANCER_CORE, MemoryBody::UsageReport(stats));
     }
 
-    fn handle_usage_report(&mut self, now: Time, from: CoreId, tally: CoreStats) {
-        let Some(tallies) = self.memory.share.balancer.add(now, from, tally) else { return };
-        let portions =
-            divide_memory(&tallies, self.config.memory_max, self.config.overcommit_bytes_max());
-        for (portion, core) in portions.into_iter().zip((0..).map(CoreId)) {
-            self.send_to(now, core, MemoryBody::AssignedShare(portion));
+    fn handle_usage_report(&mut self, now: Time, from: CoreId, stats: CoreMemoryReport) {
+        let Some(reports) = self.memory.share.balancer.add(now, from, stats) else { return };
+        let shares =
+            divide_memory(&reports, self.config.memory_max, self.config.overcommit_bytes_max());
+        for (share, core) in shares.into_iter().zip((0..).map(CoreId)) {
+            self.send_to(now, core, MemoryBody::AssignedShare(share));
         }
     }
 
-    const fn set_memory_allotment(&mut self, portion: CoreShare) {
+    const fn set_memory_allotment(&mut self, core_share: CoreShare) {
         let share = &mut self.memory.share;
         (share.allotment, share.completed_rounds, share.has_new_memory) =
-            (portion, share.reports_sent, true);
+            (core_share, share.reports_sent, true);
     }
 
     /// Whether copy-on-write images use over half of their memory budget, so that they should be sent at full speed.
@@ -227,11 +228,13 @@ impl Core {
     pub(crate) fn image_budget(&self) -> u64 {
         let (others, own) = (self.memory.share.other_cores_usage(), self.memory.image_bytes);
         let taken = self.node_usage() + self.usage.incoming_snapshot + others.incoming_snapshots;
-        let room = self.footprint_max().saturating_sub(taken);
-        let room = room.max(self.config.memory_max / IMAGE_BUDGET_DIVISOR);
+        let available = self.footprint_max().saturating_sub(taken);
+        let available = available.max(self.config.memory_max / IMAGE_BUDGET_DIVISOR);
         let part =
-            u128::from(room) * u128::from(own) / u128::from((own + others.cow_images).max(1));
-        u64::try_from(part).expect("a part of `room`").max(room.saturating_sub(others.cow_images))
+            u128::from(available) * u128::from(own) / u128::from((own + others.cow_images).max(1));
+        u64::try_from(part)
+            .expect("a part of `room`")
+            .max(available.saturating_sub(others.cow_images))
     }
 }
 

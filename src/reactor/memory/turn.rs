@@ -3,7 +3,7 @@
 use sunstar_base::{Micros, NodeId, Term, Time};
 use sunstar_wire::peer::{MemoryMessage, PeerBody};
 
-use super::surveying::decode_ranks;
+use super::eviction_poll::decode_ranks;
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, MemoryDemand, Report};
@@ -60,7 +60,7 @@ pub(crate) fn finish_memory_turn(core: &mut Core, now: Time) {
     core.memory.share.has_new_memory |= has_room;
     core.maybe_rebalance_memory(now);
     core.schedule_eviction_poll();
-    core.memory.share.drain_into(&mut core.mesh_sends);
+    core.memory.share.drain_into(&mut core.core_sends);
 }
 
 fn fire_timers(host: &mut Host, now: Time) {
@@ -86,7 +86,8 @@ fn serve_memory_requests(host: &mut Host, now: Time) {
     for group in std::mem::take(&mut host.core.memory.waiting_groups) {
         let Some(i) = host.index_of(group) else { continue };
         host.touch(i);
-        if host.replicas[i].answer_requests(&mut host.core, now, lack.needed == 0, &mut lack) {
+        if host.replicas[i].answer_memory_requests(&mut host.core, now, lack.needed == 0, &mut lack)
+        {
             still.push(group);
         }
     }
@@ -140,13 +141,13 @@ impl Replica {
         core: &mut Core,
         now: Time,
         to: NodeId,
-        said: MemoryMessage<'_>,
+        message: MemoryMessage<'_>,
     ) {
         let term = self.raft.term();
         if to == core.config.node {
-            self.handle_memory_message(core, now, to, term, said);
+            self.handle_memory_message(core, now, to, term, message);
         } else {
-            core.peers.send_body(to, self.group, term, &PeerBody::Room(said));
+            core.peers.send_body(to, self.group, term, &PeerBody::Room(message));
         }
     }
 
@@ -156,11 +157,13 @@ impl Replica {
         now: Time,
         from: NodeId,
         term: Term,
-        said: MemoryMessage<'_>,
+        message: MemoryMessage<'_>,
     ) {
-        match said {
-            MemoryMessage::Ask(ask) => self.handle_memory_request(core, now, from, term, ask),
-            MemoryMessage::Offer(offer) => self.handle_offer(core, now, from, offer),
+        match message {
+            MemoryMessage::Ask(request) => {
+                self.handle_memory_request(core, now, from, term, request)
+            }
+            MemoryMessage::Offer(offer) => self.handle_memory_offer(core, now, from, offer),
             MemoryMessage::Reclaim => self.release_reservation(core, now),
             MemoryMessage::Stalled { bytes } => self.sync_stalled(core, now, from, bytes),
             MemoryMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),

@@ -10,8 +10,8 @@
 //! ```
 //!
 //! A lane is a Raft group like any other, and the first one is the group itself. The *secondary* lanes live on cores of
-//! their own. Their replicas have no state, and forward their committed entries (`outlet`) to the core with the group's
-//! state, which merges it (`inlet`, `turn`). The same messages are used when both are on one core (`messages::lanes`).
+//! their own. Their replicas have no state, and forward their committed entries (`lane_sender`) to the core with the group's
+//! state, which merges it (`lane_reader`, `turn`). The same messages are used when both are on one core (`messages::lanes`).
 //!
 //! - The group begins with one lane, and an entry in its log adds each other lane (`following` proposes it). From then
 //!   on the state counts entries as they are merged, continuing from its last index.
@@ -27,6 +27,6 @@
 //! `turn` chooses a request's lane and timestamp, and runs the merge. The replica tracks the state's position in each
 //! log (`replica::places`).
 
-mod inlet;
-pub(crate) mod outlet;
+mod lane_reader;
+pub(crate) mod lane_sender;
 pub(crate) mod turn;

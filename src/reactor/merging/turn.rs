@@ -4,11 +4,13 @@ use sunstar_base::{GroupId, Index, Time, WallTime};
 use sunstar_merge::{Content, Entry, Merged, Refusal};
 use sunstar_raft::{self as raft, EntryKind};
 
-use super::inlet::{
+use super::lane_reader::{
     fail_unmerged, handle_from_lane, query_lane, send_to_lane, update_lanes,
     update_lanes_without_state,
 };
-use super::outlet::{advance_timestamp, flush_lane, handle_message_to_lane, lane_clock};
+use super::lane_sender::{
+    advance_timestamp, flush_lane, handle_message_to_lane, next_lane_timestamp,
+};
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
@@ -16,8 +18,8 @@ use crate::messages::lanes::{LaneBody, LaneMessage, LaneRole, ToLane};
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::current_entry::apply_empty_entry;
-use crate::state::merging::ends::{LaneReader, Readers};
-use crate::state::merging::{Lanes, Merger, to_merge_entry};
+use crate::state::merging::endpoints::{LaneReader, Readers};
+use crate::state::merging::{LaneState, Merger, to_merge_entry};
 
 /// The approximate bytes of merged entries that a group applies at once, as for a group with one lane.
 const BYTES_PER_TURN: usize = 1 << 20;
@@ -62,17 +64,17 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
             host.update_usage(i);
         }
         for base in std::mem::take(&mut host.merges.due_groups) {
-            let mut inlets = host.merges.receivers.remove(&base).unwrap_or_default();
+            let mut readers = host.merges.receivers.remove(&base).unwrap_or_default();
             if let Some(i) =
                 host.index_of(base).filter(|&i| host.replicas[i].lanes.merger.is_some())
             {
-                touched |= merge_group(host, now, i, &mut inlets);
+                touched |= merge_group(host, now, i, &mut readers);
                 host.update_usage(i);
             } else {
-                update_lanes_without_state(host, base, &mut inlets);
+                update_lanes_without_state(host, base, &mut readers);
             }
-            if !inlets.is_empty() {
-                host.merges.receivers.insert(base, inlets);
+            if !readers.is_empty() {
+                host.merges.receivers.insert(base, readers);
             }
         }
         deliver_to_local_lanes(host, now);
@@ -91,9 +93,9 @@ fn deliver_to_local_lanes(host: &mut Host, now: Time) {
 /// the lowest one led here, so that a client's requests stay in order.
 pub(crate) fn lane_for(host: &Host, base: usize) -> Option<GroupId> {
     let replica = &host.replicas[base];
-    let merging = replica.lanes.merger.as_ref()?;
-    let inlets = host.merges.receivers.get(&replica.group)?;
-    merging.lane_for(replica, inlets)
+    let merger = replica.lanes.merger.as_ref()?;
+    let readers = host.merges.receivers.get(&replica.group)?;
+    merger.lane_for(replica, readers)
 }
 
 /// Checks that a group can accept `bytes` more of commands through `lane`, or through its first lane if `None`.
@@ -106,7 +108,7 @@ pub(crate) fn admit_commands(
     lane: Option<GroupId>,
     bytes: usize,
 ) -> Result<(), Refusal> {
-    let Replica { lanes: Lanes { merger, .. }, group, .. } = &host.replicas[base];
+    let Replica { lanes: LaneState { merger, .. }, group, .. } = &host.replicas[base];
     let lane = lane.unwrap_or(*group);
     merger.as_ref().map_or(Ok(()), |merger| merger.merge.admit(lane, bytes))
 }
@@ -138,55 +140,55 @@ pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
 pub(crate) fn next_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
     let (wall, replica) = (host.log_time(i, now), &host.replicas[i]);
     match &replica.lanes.merger {
-        Some(merging) => merging.merge.stamp(wall, replica.raft.last_timestamp()),
-        None => lane_clock(host, i, wall),
+        Some(merger) => merger.merge.stamp(wall, replica.raft.last_timestamp()),
+        None => next_lane_timestamp(host, i, wall),
     }
 }
 
 /// Merges and applies a group's new entries, answers its reads and updates its lanes. Returns
 /// whether the replica has effects to perform.
-fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Readers) -> bool {
+fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -> bool {
     let wall = host.log_time(base, now);
-    let mut merging = host.replicas[base].lanes.merger.take().expect("looked at before");
-    let whole = merging.feed_first_lane(wall, &host.replicas[base]);
-    for (&lane, inlet) in &*inlets {
-        merging.merge.appended(wall, lane, inlet.report.last_timestamp);
+    let mut merger = host.replicas[base].lanes.merger.take().expect("looked at before");
+    let whole = merger.feed_first_lane(wall, &host.replicas[base]);
+    for (&lane, reader) in &*readers {
+        merger.merge.appended(wall, lane, reader.report.last_timestamp);
     }
     // Entries that an installed snapshot includes are not merged here, so their outcome is unknown.
     let replica = &mut host.replicas[base];
     let (group, is_quarantined) = (replica.group, replica.is_quarantined());
-    let merged = merging.merge.point(group).map_or(Index::ZERO, |point| point.index);
+    let merged = merger.merge.point(group).map_or(Index::ZERO, |point| point.index);
     replica.fail_proposed_upto(&mut host.core, merged);
-    fail_unmerged(&mut host.core, &merging, inlets, is_quarantined);
-    let before = merging.merge.index();
+    fail_unmerged(&mut host.core, &merger, readers, is_quarantined);
+    let before = merger.merge.index();
     let was_awaited = host.replicas[base].time.is_expiry_awaited();
-    let answer = |replica: &mut Replica, core: &mut Core, merging: &Merger| {
-        replica.answer_confirmed(core, wall, |lane, index| {
-            matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
+    let answer = |replica: &mut Replica, core: &mut Core, merger: &Merger| {
+        replica.answer_confirmed_reads(core, wall, |lane, index| {
+            matches!(merger.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
         })
     };
     let replica = &mut host.replicas[base];
     replica.machine.begin_time_slice();
-    replica.answer_reads_first(&mut host.core, |it, core| _ = answer(it, core, &merging));
-    let has_more = apply_merged(host, base, &mut merging, inlets, now, wall);
-    if answer(&mut host.replicas[base], &mut host.core, &merging) || has_more {
+    replica.answer_reads_first(&mut host.core, |it, core| _ = answer(it, core, &merger));
+    let has_more = apply_merged(host, base, &mut merger, readers, now, wall);
+    if answer(&mut host.replicas[base], &mut host.core, &merger) || has_more {
         host.merges.due_groups.insert(group);
     }
-    merging.is_saturated =
-        has_more && matches!(merging.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
-    let lacks = update_lanes(host, &mut merging, inlets) || !whole;
-    start_read_round(host, now, base, &merging, inlets);
+    merger.is_saturated =
+        has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
+    let has_gap = update_lanes(host, &mut merger, readers) || !whole;
+    start_read_round(host, now, base, &merger, readers);
     let last = host.replicas[base].raft.last_timestamp();
-    if let Some(stamp) = merging.merge.wanted(group, last) {
+    if let Some(stamp) = merger.merge.wanted(group, last) {
         advance_timestamp(host, now, base, stamp);
     }
     let replica = &mut host.replicas[base];
-    let mut touched = merging.merge.index() > before
+    let mut touched = merger.merge.index() > before
         || !replica.output.is_empty()
         || replica.machine.is_suspended()
         || replica.time.is_expiry_awaited() && !was_awaited;
-    replica.lanes.merger = Some(merging);
-    if lacks && !is_quarantined {
+    replica.lanes.merger = Some(merger);
+    if has_gap && !is_quarantined {
         replica.quarantine_for_gap(&mut host.core, now);
         touched = true;
     }
@@ -200,23 +202,23 @@ fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Readers) ->
 fn apply_merged(
     host: &mut Host,
     base: usize,
-    merging: &mut Merger,
-    inlets: &mut Readers,
+    merger: &mut Merger,
+    readers: &mut Readers,
     now: Time,
     wall: WallTime,
 ) -> bool {
     let replica = &mut host.replicas[base];
     let mut left = BYTES_PER_TURN;
     while left > 0 && replica.may_start_work(&host.core) {
-        if !replica.may_merge(&mut host.core, now, merging.next_commands()) {
+        if !replica.may_merge(&mut host.core, now, merger.next_commands()) {
             return false;
         }
-        let Some(merged) = merging.merge.take_merged(wall) else { return false };
-        merging.mean_wait = merging.mean_wait - merging.mean_wait / 16 + merged.waited.0;
+        let Some(merged) = merger.merge.take_merged(wall) else { return false };
+        merger.mean_wait = merger.mean_wait - merger.mean_wait / 16 + merged.waited.0;
         let Entry { index, term, .. } = merged.entry;
         left = left.saturating_sub(merged.entry.cost());
-        let waiting = match inlets.get_mut(&merged.lane) {
-            Some(inlet) => inlet.take_waiters(index),
+        let waiting = match readers.get_mut(&merged.lane) {
+            Some(reader) => reader.take_waiters(index),
             None => replica.take_entry_waiters(&mut host.core, term, index),
         };
         replica.apply_merged(&mut host.core, merged, waiting);
@@ -229,16 +231,16 @@ fn start_read_round(
     host: &mut Host,
     now: Time,
     base: usize,
-    merging: &Merger,
-    inlets: &mut Readers,
+    merger: &Merger,
+    readers: &mut Readers,
 ) {
     let replica = &mut host.replicas[base];
-    let lane = merging.lane_for(replica, inlets);
-    let Some((lane, inlet)) = lane.and_then(|lane| Some((lane, inlets.get_mut(&lane)?))) else {
+    let lane = merger.lane_for(replica, readers);
+    let Some((lane, reader)) = lane.and_then(|lane| Some((lane, readers.get_mut(&lane)?))) else {
         return replica.start_read_round(&mut host.core, now);
     };
     if let Some(context) = replica.requests.start_lane_read_round(lane) {
-        query_lane(host, lane, inlet, context);
+        query_lane(host, lane, reader, context);
     }
 }
 
@@ -275,21 +277,21 @@ impl Merger {
     }
 
     /// Returns the secondary lane that accepts this node's requests: see [`lane_for`].
-    fn lane_for(&self, own: &Replica, inlets: &Readers) -> Option<GroupId> {
+    fn lane_for(&self, own: &Replica, readers: &Readers) -> Option<GroupId> {
         // After an outage only the first lane's leader knows the log time. A key written before that leader has logged
         // it would have its TTL shortened by the length of the outage.
         let lacks_time = !own.time.includes_outages() && own.machine.rules().counts_outages();
         if own.is_leader() || lacks_time {
             return None;
         }
-        let taking = |role| {
-            let of = |(lane, inlet): (&GroupId, &LaneReader)| {
-                (inlet.report.role == role && self.merge.takes_part(*lane)).then_some(*lane)
+        let lane_with_role = |role| {
+            let of = |(lane, reader): (&GroupId, &LaneReader)| {
+                (reader.report.role == role && self.merge.takes_part(*lane)).then_some(*lane)
             };
-            inlets.iter().find_map(of)
+            readers.iter().find_map(of)
         };
-        let awaits = || taking(LaneRole::Awaits).filter(|_| !own.awaits_leader());
-        taking(LaneRole::Leads).or_else(awaits)
+        let awaits = || lane_with_role(LaneRole::AwaitingLeader).filter(|_| !own.awaits_leader());
+        lane_with_role(LaneRole::Leader).or_else(awaits)
     }
 }
 
@@ -297,10 +299,10 @@ impl Replica {
     /// Whether the replica's log has entries that the merge has not seen, or the merge has other
     /// work.
     fn has_merge_work(&self) -> bool {
-        let Some(merging) = &self.lanes.merger else { return true };
-        merging.last_log_position != (self.raft.applied_index(), self.raft.last_timestamp())
-            || merging.is_state_new
-            || merging.has_new_snapshot
+        let Some(merger) = &self.lanes.merger else { return true };
+        merger.last_log_position != (self.raft.applied_index(), self.raft.last_timestamp())
+            || merger.was_state_replaced
+            || merger.has_new_snapshot
             || self.requests.has_reads_due()
     }
 

@@ -28,7 +28,7 @@ pub(crate) enum FromLane<P = AlignedBuf> {
     Compacted { request: u64, first_index: Index },
     /// The read index of a round in this lane; `None` if no leader could be asked.
     ReadIndex { round: u64, index: Option<Index> },
-    /// Asks whether the lane's log may skip to this entry.
+    /// Asks whether the state machine includes all entries up to `upto`, so that the lane's log may skip them.
     LogSkipRequest { upto: Index },
     /// The lane's log is full, and needs a snapshot of the state to drop its applied entries.
     LogFull,
@@ -44,8 +44,8 @@ pub(crate) enum ToLane {
         request: u64,
         next_index: Option<Index>,
     },
-    /// The state machine is durable up to this position in the lane.
-    Snapshotted(Box<SnapshotMeta>),
+    /// A durable snapshot of the state machine covers the lane's log up to this position.
+    SnapshotDurable(Box<SnapshotMeta>),
     AllowLogSkip {
         upto: Index,
     },
@@ -75,10 +75,10 @@ pub(crate) struct LaneReport {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LaneRole {
     #[default]
-    Follows,
-    /// Commands wait here for the next leader.
-    Awaits,
-    Leads,
+    Follower,
+    /// The replica holds commands until the next leader is known.
+    AwaitingLeader,
+    Leader,
 }
 
 /// A lane's committed entry, and the requests that await it on this node.
@@ -121,7 +121,7 @@ impl<P> FromLane<P> {
                 });
                 FromLane::Entries { request, entries: entries.collect() }
             }
-            Self::Report(standing) => FromLane::Report(standing),
+            Self::Report(report) => FromLane::Report(report),
             Self::Compacted { request, first_index } => {
                 FromLane::Compacted { request, first_index }
             }
@@ -192,13 +192,13 @@ mod tests {
 
     #[test]
     fn request_origins_are_translated_between_cores() {
-        let [here, there, third] = [0, 1, 2].map(CoreId);
-        for (core, seen) in [(None, Some(here)), (Some(there), None), (Some(third), Some(third))] {
+        let [here, remote, third] = [0, 1, 2].map(CoreId);
+        for (core, seen) in [(None, Some(here)), (Some(remote), None), (Some(third), Some(third))] {
             let origin = Origin { core, connection: ConnectionId(5) };
             let mut waiting = [Waiter { origin, request: 9 }];
-            translate_origins(&mut waiting, here, there);
+            translate_origins(&mut waiting, here, remote);
             assert_eq!(waiting[0].origin, Origin { core: seen, ..origin });
-            translate_origins(&mut waiting, there, here);
+            translate_origins(&mut waiting, remote, here);
             assert_eq!(waiting[0].origin, origin, "and back");
         }
     }

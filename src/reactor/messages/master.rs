@@ -275,8 +275,8 @@ impl GroupProgress {
     /// Whether this report of a group is later than `other`: within an epoch, the slots in transit
     /// only get fewer.
     pub(crate) fn is_later_than(&self, other: &Self) -> bool {
-        let place = |it: &Self| (it.epoch, it.members_epoch, Reverse(it.arriving + it.leaving));
-        place(self) > place(other)
+        let sort_key = |it: &Self| (it.epoch, it.members_epoch, Reverse(it.arriving + it.leaving));
+        sort_key(self) > sort_key(other)
     }
 }
 
@@ -462,10 +462,11 @@ mod tests {
             arriving,
             leaving,
         };
-        let told = [at(3, 1, 0, 0), at(4, 1, 5, 2), at(4, 1, 1, 2), at(4, 4, 1, 2), at(4, 4, 0, 0)];
-        for (i, earlier) in told.iter().enumerate() {
+        let reports =
+            [at(3, 1, 0, 0), at(4, 1, 5, 2), at(4, 1, 1, 2), at(4, 4, 1, 2), at(4, 4, 0, 0)];
+        for (i, earlier) in reports.iter().enumerate() {
             assert!(!earlier.is_later_than(earlier));
-            for later in &told[i + 1..] {
+            for later in &reports[i + 1..] {
                 assert!(later.is_later_than(earlier) && !earlier.is_later_than(later));
             }
         }

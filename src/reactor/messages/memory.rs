@@ -1,4 +1,4 @@
-//! The messages about memory between a node's cores: for redistributing it (`state::memory::bank`) and for eviction
+//! The messages about memory between a node's cores: for redistributing it (`state::memory::balancer`) and for eviction
 //! polls (`memory::surveying`).
 
 use sunstar_base::GroupId;
@@ -11,9 +11,9 @@ pub struct MemoryMessage(pub(crate) MemoryBody);
 pub(crate) enum MemoryBody {
     RebalanceRequest,
     CollectUsage,
-    UsageReport(CoreStats),
+    UsageReport(CoreMemoryReport),
     AssignedShare(CoreShare),
-    /// To core 0: keys are to be evicted for a command.
+    /// To core 0: a request to evict keys, because a command lacks this much memory.
     Shortfall(Shortfall),
     /// From core 0: ask the leaders of this core's groups for their sizes and eviction candidates.
     EvictionPoll,
@@ -44,7 +44,7 @@ pub(crate) struct Report {
     pub evictable_bytes: u64,
     /// The part of `evictable_bytes` in keys that waiting commands use.
     pub in_use_bytes: u64,
-    /// A sample of the group's evictable keys: the rank of each, and the bytes that it stands for.
+    /// A sample of the group's evictable keys: each key's eviction rank, and the bytes of data that it represents.
     pub sample: Vec<(u64, u64)>,
 }
 
@@ -79,16 +79,16 @@ pub(crate) struct UsageBytes {
 }
 
 impl UsageBytes {
-    pub(crate) fn combine(self, other: Self, by: fn(u64, u64) -> u64) -> Self {
+    pub(crate) fn combine(self, other: Self, op: fn(u64, u64) -> u64) -> Self {
         Self {
-            state_bytes: by(self.state_bytes, other.state_bytes),
-            evictable: by(self.evictable, other.evictable),
-            pending_removal: by(self.pending_removal, other.pending_removal),
-            data_bytes: by(self.data_bytes, other.data_bytes),
-            total: by(self.total, other.total),
-            incoming_snapshots: by(self.incoming_snapshots, other.incoming_snapshots),
-            cow_images: by(self.cow_images, other.cow_images),
-            replica_count: by(self.replica_count, other.replica_count),
+            state_bytes: op(self.state_bytes, other.state_bytes),
+            evictable: op(self.evictable, other.evictable),
+            pending_removal: op(self.pending_removal, other.pending_removal),
+            data_bytes: op(self.data_bytes, other.data_bytes),
+            total: op(self.total, other.total),
+            incoming_snapshots: op(self.incoming_snapshots, other.incoming_snapshots),
+            cow_images: op(self.cow_images, other.cow_images),
+            replica_count: op(self.replica_count, other.replica_count),
         }
     }
 }
@@ -106,7 +106,7 @@ pub(crate) struct MemoryDemand {
 
 /// A core's memory usage and demand, as reported for redistributing the node's memory.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CoreStats {
+pub(crate) struct CoreMemoryReport {
     pub usage: UsageBytes,
     pub demand: MemoryDemand,
 }

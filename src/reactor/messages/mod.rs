@@ -5,8 +5,8 @@
 pub(crate) mod admin;
 pub(crate) mod chunk;
 pub(crate) mod lanes;
+pub(crate) mod location;
 pub(crate) mod master;
 pub(crate) mod memory;
 pub(crate) mod requests;
 pub(crate) mod users;
-pub(crate) mod whereabouts;

@@ -25,9 +25,9 @@ impl Replica {
             || self.slots.epoch() < newest
             // A membership change may complete after the slot moves, and must be reported too.
             || self.slots.members_epoch() < self.membership.epoch
-            || self.moves.report.repeats_left > 0
+            || self.moves.reporter.repeats_left > 0
             // The repeats of the last progress report may have run out before the progress changed again.
-            || self.moves.report.last_sent.is_some_and(|(said, _)| said != progress_of(&self.slots))
+            || self.moves.reporter.last_sent.is_some_and(|(reported, _)| reported != progress_of(&self.slots))
     }
 
     /// Whether the group's slot moves are halted until the reconciliation after a forced recovery ends.
@@ -89,8 +89,8 @@ impl Replica {
             self.last_control_index = Index::ZERO;
             self.moves.begin_term(term);
         }
-        let is_changing = self.has_control_in_flight();
+        let has_pending_control = self.has_control_in_flight();
         let Self { group, machine, slots, moves, .. } = self;
-        (moves, View { group: *group, machine, slots, is_changing, resources })
+        (moves, View { group: *group, machine, slots, has_pending_control, resources })
     }
 }

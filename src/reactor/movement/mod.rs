@@ -40,8 +40,8 @@
 //! Incoming messages are queued until the end of the event-loop turn. Each turn exports and imports a bounded number of
 //! bytes, so that clients are still served.
 
+mod disk_space;
 mod leading;
-mod members;
 pub(crate) mod paths;
 mod sending;
 pub(crate) mod turn;

@@ -96,17 +96,17 @@ mod tests {
     #[test]
     fn paths_expire_and_the_direct_one_is_preferred() {
         let (group, second) = (GroupId(3), Micros::from_secs(1));
-        let by = |node| MessageOrigin { sender: group, node: NodeId(node) };
+        let via = |node| MessageOrigin { sender: group, node: NodeId(node) };
         let mut paths = LeaderPaths::new(1);
         let begin = Time(5_000_000);
         assert_eq!(paths.last_hop(begin, group), None);
-        paths.record(begin, by(2), true);
+        paths.record(begin, via(2), true);
         assert_eq!(paths.last_hop(begin, group), Some(NodeId(2)));
         assert_eq!(paths.last_hop(begin + second, group), None, "silent since");
-        paths.record(begin + second, by(1), false);
-        paths.record(begin + second, by(2), true);
+        paths.record(begin + second, via(1), false);
+        paths.record(begin + second, via(2), true);
         assert_eq!(paths.last_hop(begin + second, group), Some(NodeId(1)), "a fresh direct path");
-        paths.record(begin + second + second, by(4), true);
+        paths.record(begin + second + second, via(4), true);
         assert_eq!(paths.last_hop(begin + second + second, group), Some(NodeId(4)));
     }
 }

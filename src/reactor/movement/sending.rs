@@ -70,21 +70,21 @@ impl Movement {
         now: Time,
         sender: GroupId,
         group: GroupId,
-        by: Route,
+        route: Route,
         frame: AlignedBuf,
     ) {
         let Some(leader) = known_leader(host, group) else { return };
         let config = &host.core.config;
-        let home = ShardMap::home_core(group, config.smp);
+        let home_core = ShardMap::home_core(group, config.smp);
         if leader == config.node {
-            if home == config.core {
+            if home_core == config.core {
                 return self.queue_message(&mut host.core, group, None, &frame);
             }
             let message = CoreMessage::SlotMigration { group, bytes: frame };
-            return host.core.mesh_sends.push(CoreSend { to: home, message });
+            return host.core.core_sends.push(CoreSend { to: home_core, message });
         }
         let is_up = host.core.peers.is_up(leader);
-        let to = match (by, self.paths.last_hop(now, group)) {
+        let to = match (route, self.paths.last_hop(now, group)) {
             (Route::Via(node), _) | (Route::LastKnown, Some(node))
                 if host.core.peers.is_up(node) =>
             {
@@ -107,12 +107,12 @@ impl Movement {
         now: Time,
         sender: GroupId,
         group: GroupId,
-        by: Route,
+        route: Route,
         message: &Message<'_>,
     ) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        self.send_to_leader(host, now, sender, group, by, AlignedBuf::copy_of(&frame));
+        self.send_to_leader(host, now, sender, group, route, AlignedBuf::copy_of(&frame));
     }
 
     /// The nodes that are asked to relay a message to a group's leader: its members, most of which
@@ -121,10 +121,10 @@ impl Movement {
         &mut self,
         core: &Core,
         group: GroupId,
-        but: &[NodeId],
+        excluded: &[NodeId],
         length: usize,
     ) -> Vec<NodeId> {
-        let up = core.peers.up_nodes().into_iter().filter(|node| !but.contains(node));
+        let up = core.peers.up_nodes().into_iter().filter(|node| !excluded.contains(node));
         let known = core.directory.find(group).map(|known| &known.configuration);
         let is_member = |node: &NodeId| known.is_some_and(|known| known.is_member(*node));
         let (members, others): (Vec<_>, Vec<_>) = up.partition(is_member);

@@ -10,10 +10,10 @@ use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::memory::cost::Cost;
+use crate::state::memory::image_cost::Cost;
 use crate::state::movement::effects::{LeaderMessage, MoveEffects};
+use crate::state::movement::import_budget::ImportBudget;
 use crate::state::movement::report::{ProgressReporter, REPORT_REPEATS};
-use crate::state::movement::room::Budget;
 use crate::state::movement::view::MoveResources;
 
 /// The maximum bytes of queued migration messages. Further messages are dropped.
@@ -61,7 +61,7 @@ impl Movement {
     fn schedule_report(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
         replica.moves.reported_term = replica.raft.term();
-        replica.moves.report = ProgressReporter { last_sent: None, repeats_left: REPORT_REPEATS };
+        replica.moves.reporter = ProgressReporter { last_sent: None, repeats_left: REPORT_REPEATS };
         self.ready_replicas.insert(i);
     }
 
@@ -173,10 +173,10 @@ impl Movement {
         message: Message<'_>,
         length: usize,
     ) -> usize {
-        let crowded = host.exceeds_in_flight(length);
+        let is_overloaded = host.exceeds_in_flight(length);
         // A chunk may use a newer version that was announced in the same batch. The group must upgrade first.
         let is_outdated = host.replicas[i].machine.version() < host.core.target_version();
-        if (crowded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
+        if (is_overloaded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
             return 0;
         }
         match message {
@@ -201,10 +201,10 @@ impl Movement {
         let disk_full = disk_full && !is_planted(PlantedBug::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let mut capacity =
-            Budget::new(host.replicas[i].slot_capacity_with_loans(&host.core.map), segment);
-        let promised =
+            ImportBudget::new(host.replicas[i].slot_capacity_with_loans(&host.core.map), segment);
+        let reserved =
             self.reserving_replicas.iter().flat_map(|&i| host.replicas[i].slot_reservations());
-        promised.for_each(|bytes| capacity.deduct_log(bytes));
+        reserved.for_each(|bytes| capacity.deduct_log(bytes));
         MoveResources {
             capacity,
             disk_full,
@@ -231,25 +231,25 @@ impl Movement {
             self.reserving_replicas.remove(&i);
         }
         let replica = &mut host.replicas[i];
-        let (promised, lacking) =
+        let (reserved, shortfall) =
             (replica.slot_reservations().sum(), replica.moves.importer.capacity_shortfall());
-        replica.reserve_for_slots(&mut host.core, now, promised, lacking);
+        replica.reserve_for_slots(&mut host.core, now, reserved, shortfall);
         self.wake_on_capacity(host, i);
         if host.replicas[i].moves.exporter.has_exports() {
             self.exporting_replicas.insert(i);
         }
         let MoveEffects { messages, control_frames, leader_queries, wake_at } = effects;
-        for (frame, promised) in control_frames {
-            host.queue_control_frame(i, &frame, promised);
+        for (frame, reserved) in control_frames {
+            host.queue_control_frame(i, &frame, reserved);
         }
         let sender = host.replicas[i].group;
         for LeaderMessage { to, frame, is_retry } in messages {
-            let by = match origin.filter(|origin| origin.sender == to) {
+            let route = match origin.filter(|origin| origin.sender == to) {
                 Some(origin) => Route::Via(origin.node),
                 None if is_retry => Route::All,
                 None => Route::LastKnown,
             };
-            self.send_to_leader(host, now, sender, to, by, frame);
+            self.send_to_leader(host, now, sender, to, route, frame);
         }
         for group in leader_queries {
             host.core.query_location(group);

@@ -1,11 +1,11 @@
 //! Other nodes as this core sees them: which are up, how many cores they run, and one batch of
 //! messages per peer core and turn.
 //!
-//! Owns [`Peers`]. Tracks each node's liveness, incarnation, version and clock, and sends to it. `strangers` decides
+//! Owns [`Peers`]. Tracks each node's liveness, incarnation, version and clock, and sends to it. `partial_mesh` decides
 //! which nodes are not monitored in a large cluster.
 
-mod bulk;
-mod strangers;
+mod large_batches;
+mod partial_mesh;
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use sunstar_base::{
 };
 use sunstar_placement::{META, ShardMap};
 use sunstar_raft as raft;
-use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
+use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, PeerVersions};
 
 use crate::convert;
 use crate::effects::{Effects, PeerSend};
@@ -49,11 +49,11 @@ struct NodeClock {
 /// The other nodes, and this event-loop turn's messages for them.
 #[derive(Default)]
 pub(crate) struct Peers {
-    /// Which incarnation each node was when it was last reached, and whether none was known before.
+    /// Each node's incarnation (data directory ID) at the last contact, and whether it is the first one known.
     identities: VecMap<NodeId, (Incarnation, bool)>,
     up: VecMap<NodeId, Peer>,
     /// The cluster versions that this core announces in each batch.
-    pub versions: Versions,
+    pub versions: PeerVersions,
     /// The version of the user table that this core announces in each batch.
     pub users_version: u64,
     /// Whether the version in force is confirmed, rather than only read from snapshots at startup (`master/versions`).
@@ -64,7 +64,7 @@ pub(crate) struct Peers {
     clocks: VecMap<NodeId, NodeClock>,
     batches: VecMap<PeerCore, OutgoingBatch>,
     /// Tracks the large batches that may still be in transit.
-    pub large_batches: bulk::LargeBatches,
+    pub large_batches: large_batches::LargeBatches,
     mesh: PartialMesh,
     /// Whether this node, as a host of group 0 in a large cluster, sent a shard map in this event-loop turn. If so, the
     /// batch builders are dropped, since each would keep a map-sized buffer.
@@ -80,7 +80,7 @@ struct OutgoingBatch {
 }
 
 impl OutgoingBatch {
-    fn close_frame(&mut self, versions: Versions, users_version: u64) {
+    fn close_frame(&mut self, versions: PeerVersions, users_version: u64) {
         self.builder.set_versions(versions);
         self.builder.set_users_version(users_version);
         self.builder.finish(&mut self.frames);
@@ -130,20 +130,21 @@ impl Peers {
         self.identities.insert(node, (incarnation, first));
     }
 
-    /// Which incarnation a node was when it was last reached, and whether none was known before.
+    /// Returns a node's incarnation (data directory ID) at the last contact, and whether it is the first one known.
     pub(crate) fn identity(&self, node: NodeId) -> Option<(Incarnation, bool)> {
         self.identities.get(&node).copied()
     }
 
-    /// The incarnation as which `node` is up, if `members` expect another one.
+    /// Returns the incarnation (data directory ID) of `node`, if the node is up and `members` expects another one.
     pub(crate) fn unexpected_incarnation(
         &self,
         members: &raft::Configuration,
         node: NodeId,
     ) -> Option<Incarnation> {
         let (incarnation, first) = self.identity(node)?;
-        let is_meant = members.incarnation_of(node).map_or(first, |named| named == incarnation);
-        (!is_meant && self.is_up(node)).then_some(incarnation)
+        let is_expected =
+            members.incarnation_of(node).map_or(first, |expected| expected == incarnation);
+        (!is_expected && self.is_up(node)).then_some(incarnation)
     }
 
     /// Whether a replica with configuration `members` may count votes and acknowledgements from `node`.
@@ -151,7 +152,7 @@ impl Peers {
     /// For a node that is down only its former incarnation is known. Another disk's link may be
     /// admitted before the failure detector has reached that disk, and the members may name the
     /// former one again by then.
-    pub(crate) fn trusts(&self, members: &raft::Configuration, node: NodeId) -> bool {
+    pub(crate) fn trusts_incarnation(&self, members: &raft::Configuration, node: NodeId) -> bool {
         self.identity(node).is_some_and(|(incarnation, first)| {
             members.counts(node, incarnation, first)
                 && (members.incarnation_of(node).is_none() || self.is_up(node))
@@ -173,10 +174,10 @@ impl Peers {
     /// Records a node's clocks. Returns whether its wall clock's offset is new.
     pub(crate) fn record_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
         let wall_offset = clock.wall_time.0.saturating_sub(clock.clock.0);
-        let told = NodeClock { monotonic_time: clock.clock, received_at: now, wall_offset };
-        let known = self.clocks.insert(node, told);
+        let reading = NodeClock { monotonic_time: clock.clock, received_at: now, wall_offset };
+        let known = self.clocks.insert(node, reading);
         let Some(known) = known else { return true };
-        if known.monotonic_time + now.since(known.received_at) > told.monotonic_time {
+        if known.monotonic_time + now.since(known.received_at) > reading.monotonic_time {
             self.clocks.insert(node, NodeClock { wall_offset, ..known });
         }
         known.wall_offset != wall_offset
@@ -307,8 +308,8 @@ mod tests {
         let named = raft::Configuration { incarnations: vec![(node, disk)], ..first.clone() };
         peers.record_identity(node, disk, true);
         peers.mark_up(Time(0), node, disk, 1);
-        assert!(peers.trusts(&first, node) && peers.trusts(&named, node));
+        assert!(peers.trusts_incarnation(&first, node) && peers.trusts_incarnation(&named, node));
         peers.mark_down(node);
-        assert!(peers.trusts(&first, node) && !peers.trusts(&named, node));
+        assert!(peers.trusts_incarnation(&first, node) && !peers.trusts_incarnation(&named, node));
     }
 }

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{
-    Answer, Batch, BatchId, ChannelFilter, Kind, Notifications, Packet, Request,
+    Batch, BatchId, ChannelFilter, Kind, Notifications, Packet, PubSubReply, Request,
 };
 
-use super::stream::{QueuedBatch, RESEND_AFTER, Stream};
+use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
 
 /// The approximate limit on Pub/Sub bytes in flight to another node. Raft messages may queue behind them.
 pub(super) const REMOTE_WINDOW_BYTES: usize = 256 << 10;
@@ -40,7 +40,7 @@ enum Caller {
 /// A batch of Pub/Sub requests that was fanned out, and whose responses are being collected.
 struct FanOutJob {
     requester: Caller,
-    answers: Vec<Answer>,
+    answers: Vec<PubSubReply>,
     /// The number of destinations that have not acknowledged this job yet.
     pending_acks: usize,
 }
@@ -62,9 +62,9 @@ pub(crate) struct Broker {
     last_id: u64,
     jobs: BTreeMap<u64, FanOutJob>,
     /// The streams by destination; only those that have something to deliver.
-    streams: VecMap<Endpoint, Stream>,
+    streams: VecMap<Endpoint, SendQueue>,
     /// For each remote core: the ID of its newest batch and, once that is served, the responses, for deduplication.
-    last_received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
+    last_received: VecMap<PeerCore, (BatchId, Option<Vec<PubSubReply>>)>,
     pub(super) notifications: Notifications,
     /// The subscription filter of each core of this node. A core without a filter gets all messages.
     subscription_filters: VecMap<CoreId, ChannelFilter>,
@@ -74,7 +74,7 @@ pub(crate) struct Broker {
     /// The packets to send at the end of the event-loop turn.
     pub(super) packets: Vec<(Endpoint, Packet)>,
     /// The results of the gateway's requests, by ticket; `None` for a rejected request.
-    pub(super) outcomes: Vec<(u64, Option<Vec<Answer>>)>,
+    pub(super) outcomes: Vec<(u64, Option<Vec<PubSubReply>>)>,
 }
 
 impl Broker {
@@ -101,7 +101,7 @@ impl Broker {
     #[inline]
     pub(crate) fn undelivered_batches(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
         let &(last, _) = self.script_batches.back()?;
-        let awaited = self.streams.values().filter_map(Stream::oldest_unacked).min();
+        let awaited = self.streams.values().filter_map(SendQueue::oldest_unacked).min();
         let is_over = |&mut (number, until): &mut (u64, Time)| {
             until <= now || awaited.is_none_or(|awaited| number < awaited)
         };
@@ -150,13 +150,13 @@ impl Broker {
     /// Resumes the stream to a node that has come up, and sends it `notify-keyspace-events`, which
     /// a restart would have lost.
     pub(crate) fn node_up(&mut self, now: Time, node: NodeId) {
-        let party = self.endpoint_of(node);
-        if let Some(stream) = self.streams.get_mut(&party) {
+        let endpoint = self.endpoint_of(node);
+        if let Some(stream) = self.streams.get_mut(&endpoint) {
             stream.resume(now);
             self.flush_at = Some(now);
         }
         if self.core == CoreId(0) && self.notifications.set_at > 0 {
-            self.fan_out(now, None, [party], Request::Configure(self.notifications).into());
+            self.fan_out(now, None, [endpoint], Request::Configure(self.notifications).into());
         }
     }
 
@@ -164,9 +164,9 @@ impl Broker {
     pub(super) fn flush(&mut self, now: Time, contact: impl Fn(NodeId) -> NodeStatus) {
         let (mut released, mut needs_timer) = (Vec::new(), false);
         self.last_id += 1;
-        self.streams.retain(|&party, stream| {
+        self.streams.retain(|&endpoint, stream| {
             let remote =
-                if let Endpoint::Peer(peer) = party { Some(contact(peer.node)) } else { None };
+                if let Endpoint::Peer(peer) = endpoint { Some(contact(peer.node)) } else { None };
             if remote.is_some_and(|contact| contact != NodeStatus::Up || stream.is_overdue(now)) {
                 released.append(&mut stream.mark_stalled(now));
             }
@@ -181,8 +181,10 @@ impl Broker {
                 Some(NodeStatus::Removed) => return false,
             };
             if let Some((number, batch)) = sent {
-                self.packets
-                    .push((party, Packet::Batch(BatchId { run_id: self.run_id, number }, batch)));
+                self.packets.push((
+                    endpoint,
+                    Packet::Batch(BatchId { run_id: self.run_id, number }, batch),
+                ));
             }
             needs_timer |= remote.is_some() && stream.needs_timer();
             !stream.is_done()
@@ -212,7 +214,7 @@ impl Broker {
         &mut self,
         now: Time,
         requester: Option<Caller>,
-        parties: impl IntoIterator<Item = Endpoint>,
+        endpoints: impl IntoIterator<Item = Endpoint>,
         batch: Batch,
     ) {
         for request in batch.requests() {
@@ -228,26 +230,26 @@ impl Broker {
         let (batch, fan_out_job, mut pending_acks) =
             (Rc::new(batch), requester.map(|_| self.last_id), 0);
         let id = BatchId { run_id: self.run_id, number: self.last_id };
-        for party in parties {
-            let parcel = QueuedBatch { id, batch: batch.clone(), submitted_at: now, fan_out_job };
-            pending_acks += usize::from(self.streams.entry(party).or_default().push(parcel));
+        for endpoint in endpoints {
+            let queued = QueuedBatch { id, batch: batch.clone(), submitted_at: now, fan_out_job };
+            pending_acks += usize::from(self.streams.entry(endpoint).or_default().push(queued));
         }
         if let Some(requester) = requester {
             assert!(pending_acks > 0, "the core's own gateway is always awaited");
-            let answers = vec![Answer::default(); batch.count()];
+            let answers = vec![PubSubReply::default(); batch.count()];
             self.jobs.insert(self.last_id, FanOutJob { requester, answers, pending_acks });
         }
         self.flush_at = Some(now);
     }
 
-    fn handle_ack(&mut self, party: Endpoint, number: u64, answers: Vec<Answer>) {
+    fn handle_ack(&mut self, endpoint: Endpoint, number: u64, answers: Vec<PubSubReply>) {
         let ended =
-            self.streams.get_mut(&party).and_then(|stream| stream.acknowledge(number, &answers));
-        let Some((parcels, skipped)) = ended else { return };
+            self.streams.get_mut(&endpoint).and_then(|stream| stream.acknowledge(number, &answers));
+        let Some((batches, skipped)) = ended else { return };
         let mut answers = answers.into_iter().skip(skipped);
-        for parcel in parcels {
-            let own = answers.by_ref().take(parcel.batch.count());
-            match parcel.fan_out_job {
+        for queued in batches {
+            let own = answers.by_ref().take(queued.batch.count());
+            match queued.fan_out_job {
                 Some(job) => self.add_answers(job, own),
                 None => own.for_each(drop),
             }
@@ -255,7 +257,7 @@ impl Broker {
     }
 
     /// Adds one stream's answers to a job, and finishes the job if that was the last stream.
-    fn add_answers(&mut self, number: u64, answers: impl Iterator<Item = Answer>) {
+    fn add_answers(&mut self, number: u64, answers: impl Iterator<Item = PubSubReply>) {
         let job = self.jobs.get_mut(&number).expect("a job outlives its parcels");
         job.answers.iter_mut().zip(answers).for_each(|(sum, answer)| sum.add(answer));
         job.pending_acks -= 1;
@@ -265,14 +267,14 @@ impl Broker {
         let FanOutJob { requester, answers, .. } = self.jobs.remove(&number).expect("found above");
         match requester {
             Caller::Ticket(ticket) => self.outcomes.push((ticket, Some(answers))),
-            Caller::Broker(party, id) => {
-                if let Endpoint::Peer(peer) = party
+            Caller::Broker(endpoint, id) => {
+                if let Endpoint::Peer(peer) = endpoint
                     && let Some((_, kept)) =
                         self.last_received.get_mut(&peer).filter(|it| it.0 == id)
                 {
                     *kept = Some(answers.clone());
                 }
-                self.packets.push((party, Packet::Ack(id, answers)));
+                self.packets.push((endpoint, Packet::Ack(id, answers)));
             }
         }
     }
@@ -280,12 +282,12 @@ impl Broker {
     /// The core's own gateway, and the node's other cores that may need `batch`.
     fn local_sinks(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
         let bits = if self.subscription_filters.is_empty() { None } else { filter_bits(batch) };
-        let party = |core| match (self.subscription_filters.get(&core), &bits) {
+        let endpoint_for = |core| match (self.subscription_filters.get(&core), &bits) {
             _ if core == self.core => Some(Endpoint::Gateway),
             (Some(interest), Some(bits)) if !bits.iter().any(|&it| interest.contains(it)) => None,
             _ => Some(Endpoint::Core(core)),
         };
-        (0..self.smp).map(CoreId).filter_map(party).collect::<Vec<_>>().into_iter()
+        (0..self.smp).map(CoreId).filter_map(endpoint_for).collect::<Vec<_>>().into_iter()
     }
 
     const fn endpoint_of(&self, node: NodeId) -> Endpoint {

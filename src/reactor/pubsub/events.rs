@@ -7,7 +7,7 @@
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{Micros, Term, Time};
 use sunstar_kv::{Event, Machine};
-use sunstar_wire::pubsub::{Audience, Batch, Kind, Notifications, Request};
+use sunstar_wire::pubsub::{Batch, Kind, Notifications, Recipients, Request};
 
 use super::broker::Broker;
 use super::routes::ClusterNodes;
@@ -55,8 +55,8 @@ impl Broker {
     pub(crate) fn submit_events(&mut self, nodes: ClusterNodes<'_>, now: Time, events: &[Event]) {
         let setting = self.notifications;
         let audience = |event: &Event| match event {
-            Event::Key { .. } if !setting.to_all_nodes => Audience::Node,
-            _ => Audience::Cluster,
+            Event::Key { .. } if !setting.to_all_nodes => Recipients::Node,
+            _ => Recipients::Cluster,
         };
         let mut batch = Batch::default();
         for (at, event) in events.iter().enumerate() {

@@ -3,7 +3,7 @@
 use sunstar_base::{CoreId, NodeId, PeerCore, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
-use sunstar_wire::pubsub::{Audience, Batch, Packet, Request, ToBroker, ToGateway};
+use sunstar_wire::pubsub::{Batch, Packet, Recipients, Request, ToBroker, ToGateway};
 
 use super::broker::{Broker, Endpoint, NodeStatus};
 use super::stream::UNREACHABLE_QUEUE_TTL;
@@ -65,8 +65,8 @@ impl Broker {
             Some(_) => NodeStatus::Down,
             None => NodeStatus::Removed,
         });
-        for (party, packet) in self.packets.drain(..) {
-            match (party, packet) {
+        for (endpoint, packet) in self.packets.drain(..) {
+            match (endpoint, packet) {
                 (Endpoint::Gateway, Packet::Batch(id, batch)) => {
                     effects.pubsub.push(ToGateway::ServeBatch(id, batch));
                 }
@@ -91,15 +91,15 @@ impl Broker {
         nodes: ClusterNodes<'_>,
         now: Time,
         ticket: Option<u64>,
-        audience: Audience,
+        audience: Recipients,
         batch: Batch,
     ) {
         let (all, members): (&[_], &[NodeId]) = match audience {
-            Audience::Node => (&[], &[]),
-            Audience::Group(group) if let Some(info) = nodes.map.group(group) => {
+            Recipients::Node => (&[], &[]),
+            Recipients::Group(group) if let Some(info) = nodes.map.group(group) => {
                 (&[], &info.members)
             }
-            Audience::Group(_) | Audience::Cluster => (&nodes.map.nodes, &[]),
+            Recipients::Group(_) | Recipients::Cluster => (&nodes.map.nodes, &[]),
         };
         let all = all.iter().map(|node| node.id).chain(members.iter().copied());
         self.submit(now, ticket, all.filter(|&node| node != nodes.local_node), batch);
@@ -118,8 +118,8 @@ impl ClusterNodes<'_> {
     /// Whether the cluster stays at a version without Pub/Sub. A new cluster has such a version
     /// too, but only for a moment.
     fn is_upgrade_pending(self, now: Time) -> bool {
-        let last_came = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
+        let last_up_at = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
         !self.peers.versions.in_force.rules().has_pubsub()
-            && last_came().is_some_and(|at| now.since(at) >= UNREACHABLE_QUEUE_TTL)
+            && last_up_at().is_some_and(|at| now.since(at) >= UNREACHABLE_QUEUE_TTL)
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_base::{Micros, Time};
-use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Request};
+use sunstar_wire::pubsub::{Batch, BatchId, Notifications, PubSubReply, Request};
 
 /// The bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
 pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
@@ -35,7 +35,7 @@ pub(super) struct QueuedBatch {
 }
 
 #[derive(Default)]
-pub(super) struct Stream {
+pub(super) struct SendQueue {
     /// The unacknowledged Pub/Sub batches, starting with those in flight.
     queue: VecDeque<QueuedBatch>,
     /// The bytes of queued Pub/Sub batches, excluding long messages that are sent in chunks.
@@ -88,13 +88,13 @@ impl QueuedBatch {
     }
 }
 
-impl Stream {
+impl SendQueue {
     /// Queues a batch of Pub/Sub requests. Returns whether its publisher must wait for this destination.
-    pub(super) fn push(&mut self, mut parcel: QueuedBatch) -> bool {
-        parcel.fan_out_job.take_if(|_| self.is_stalled);
-        let is_awaited = parcel.fan_out_job.is_some();
-        *self.byte_counter(&parcel) += parcel.memory_cost();
-        self.queue.push_back(parcel);
+    pub(super) fn push(&mut self, mut queued: QueuedBatch) -> bool {
+        queued.fan_out_job.take_if(|_| self.is_stalled);
+        let is_awaited = queued.fan_out_job.is_some();
+        *self.byte_counter(&queued) += queued.memory_cost();
+        self.queue.push_back(queued);
         while (self.bytes > QUEUED_BYTES_MAX || self.long_message_bytes > LONG_QUEUED_BYTES_MAX)
             && self.drop_oldest(|_| true)
         {}
@@ -116,14 +116,14 @@ impl Stream {
         let report = |at| [Request::MessagesLost(now.since(at)), Request::Configure(setting)];
         let mut batch: Batch = self.newest_dropped_at.into_iter().flat_map(report).collect();
         let (mut count, mut partial_bytes_sent) = (0, None);
-        if let Some(parcel) = self.queue.front().filter(|it| it.has_long_message()) {
+        if let Some(queued) = self.queue.front().filter(|it| it.has_long_message()) {
             (count, partial_bytes_sent) =
-                (1, parcel.push_chunk(self.acked_bytes, size, &mut batch));
+                (1, queued.push_chunk(self.acked_bytes, size, &mut batch));
         } else {
-            while let Some(parcel) =
+            while let Some(queued) =
                 self.queue.get(count).filter(|it| batch.size() < size && !it.has_long_message())
             {
-                batch.append(&parcel.batch);
+                batch.append(&queued.batch);
                 count += 1;
             }
         }
@@ -139,11 +139,12 @@ impl Stream {
         Some((number, batch))
     }
 
-    /// The batch in flight, if it is time to send it again.
+    /// Returns the batch in flight if its retry is due, and schedules the next retry.
     pub(super) fn resend(&mut self, now: Time) -> Option<(u64, Batch)> {
-        let flight = self.in_flight.as_mut().filter(|flight| flight.resend_at <= now)?;
-        flight.resend_at = now + now.since(flight.started_at).clamp(RESEND_AFTER, ACK_TIMEOUT);
-        Some((flight.number, flight.batch.clone()))
+        let in_flight = self.in_flight.as_mut().filter(|in_flight| in_flight.resend_at <= now)?;
+        in_flight.resend_at =
+            now + now.since(in_flight.started_at).clamp(RESEND_AFTER, ACK_TIMEOUT);
+        Some((in_flight.number, in_flight.batch.clone()))
     }
 
     /// Handles the acknowledgement of batch `number`. Returns the queued batches that it completes, and the offset of
@@ -151,38 +152,40 @@ impl Stream {
     pub(super) fn acknowledge(
         &mut self,
         number: u64,
-        answers: &[Answer],
+        answers: &[PubSubReply],
     ) -> Option<(Vec<QueuedBatch>, usize)> {
-        let flight = self.in_flight.take_if(|flight| flight.number == number)?;
-        self.newest_dropped_at.take_if(|at| flight.newest_dropped_at == Some(*at));
+        let in_flight = self.in_flight.take_if(|in_flight| in_flight.number == number)?;
+        self.newest_dropped_at.take_if(|at| in_flight.newest_dropped_at == Some(*at));
         self.is_stalled = false;
-        let has_subscribers =
-            answers.len() == flight.batch.count() && answers.last().is_some_and(|it| it.count > 0);
-        self.acked_bytes = flight
+        let has_subscribers = answers.len() == in_flight.batch.count()
+            && answers.last().is_some_and(|it| it.match_count > 0);
+        self.acked_bytes = in_flight
             .partial_bytes_sent
-            .filter(|&sent| flight.count > 0 && (sent > 0 || has_subscribers));
-        let done = if self.acked_bytes.is_some() { 0 } else { flight.count };
-        let parcels: Vec<_> = self.queue.drain(..done).collect();
-        for parcel in &parcels {
-            *self.byte_counter(parcel) -= parcel.memory_cost();
+            .filter(|&sent| in_flight.count > 0 && (sent > 0 || has_subscribers));
+        let done = if self.acked_bytes.is_some() { 0 } else { in_flight.count };
+        let batches: Vec<_> = self.queue.drain(..done).collect();
+        for queued in &batches {
+            *self.byte_counter(queued) -= queued.memory_cost();
         }
-        let own: usize = parcels.iter().map(|parcel| parcel.batch.count()).sum();
-        Some((parcels, flight.batch.count() - own))
+        let own: usize = batches.iter().map(|queued| queued.batch.count()).sum();
+        Some((batches, in_flight.batch.count() - own))
     }
 
     pub(super) fn is_overdue(&self, now: Time) -> bool {
-        self.in_flight.as_ref().is_some_and(|flight| now.since(flight.started_at) >= ACK_TIMEOUT)
+        self.in_flight
+            .as_ref()
+            .is_some_and(|in_flight| now.since(in_flight.started_at) >= ACK_TIMEOUT)
     }
 
     /// Marks the destination as unresponsive and drops expired batches. Returns the jobs that stop waiting for it.
     pub(super) fn mark_stalled(&mut self, now: Time) -> Vec<u64> {
         let mut jobs = Vec::new();
         if !std::mem::replace(&mut self.is_stalled, true) {
-            jobs.extend(self.queue.iter_mut().filter_map(|parcel| parcel.fan_out_job.take()));
+            jobs.extend(self.queue.iter_mut().filter_map(|queued| queued.fan_out_job.take()));
         }
-        while self.drop_oldest(|parcel| now.since(parcel.submitted_at) >= UNREACHABLE_QUEUE_TTL) {}
-        self.in_flight.take_if(|flight| {
-            flight.count == 0 && now.since(flight.started_at) >= UNREACHABLE_QUEUE_TTL
+        while self.drop_oldest(|queued| now.since(queued.submitted_at) >= UNREACHABLE_QUEUE_TTL) {}
+        self.in_flight.take_if(|in_flight| {
+            in_flight.count == 0 && now.since(in_flight.started_at) >= UNREACHABLE_QUEUE_TTL
         });
         if self.queue.is_empty() {
             self.queue.shrink_to_fit();
@@ -193,19 +196,19 @@ impl Stream {
     /// Marks the destination as responsive, and has the batch in flight resent at once.
     pub(super) const fn resume(&mut self, now: Time) {
         self.is_stalled = false;
-        if let Some(flight) = &mut self.in_flight {
-            (flight.started_at, flight.resend_at) = (now, now);
+        if let Some(in_flight) = &mut self.in_flight {
+            (in_flight.started_at, in_flight.resend_at) = (now, now);
         }
     }
 
-    /// Whether anything may have to be sent again or dropped.
+    /// Whether any batch is queued or in flight, and so may need a retry or expire.
     pub(super) fn needs_timer(&self) -> bool {
         self.in_flight.is_some() || !self.queue.is_empty()
     }
 
     /// Returns the ID of the oldest unacknowledged Pub/Sub batch, unless the destination is unresponsive.
     pub(super) fn oldest_unacked(&self) -> Option<u64> {
-        self.queue.front().filter(|_| !self.is_stalled).map(|parcel| parcel.id.number)
+        self.queue.front().filter(|_| !self.is_stalled).map(|queued| queued.id.number)
     }
 
     /// Whether the destination has acknowledged every queued batch and every notice of dropped messages.
@@ -213,20 +216,21 @@ impl Stream {
         self.queue.is_empty() && self.newest_dropped_at.is_none()
     }
 
-    fn byte_counter(&mut self, parcel: &QueuedBatch) -> &mut usize {
-        if parcel.has_long_message() { &mut self.long_message_bytes } else { &mut self.bytes }
+    fn byte_counter(&mut self, queued: &QueuedBatch) -> &mut usize {
+        if queued.has_long_message() { &mut self.long_message_bytes } else { &mut self.bytes }
     }
 
-    /// Drops the oldest queued batch if no job awaits it and the predicate `may` accepts it. A batch in flight may
+    /// Drops the oldest queued batch if no job awaits it and the predicate `may_drop` accepts it. A batch in flight may
     /// still arrive, but counts as lost, and is never resent under another number.
-    fn drop_oldest(&mut self, may: impl Fn(&QueuedBatch) -> bool) -> bool {
-        let Some(parcel) = self.queue.pop_front_if(|it| it.fan_out_job.is_none() && may(it)) else {
+    fn drop_oldest(&mut self, may_drop: impl Fn(&QueuedBatch) -> bool) -> bool {
+        let Some(queued) = self.queue.pop_front_if(|it| it.fan_out_job.is_none() && may_drop(it))
+        else {
             return false;
         };
-        *self.byte_counter(&parcel) -= parcel.memory_cost();
-        (self.newest_dropped_at, self.acked_bytes) = (Some(parcel.submitted_at), None);
-        if let Some(flight) = &mut self.in_flight {
-            flight.count = flight.count.saturating_sub(1);
+        *self.byte_counter(&queued) -= queued.memory_cost();
+        (self.newest_dropped_at, self.acked_bytes) = (Some(queued.submitted_at), None);
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.count = in_flight.count.saturating_sub(1);
         }
         true
     }

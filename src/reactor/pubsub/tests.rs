@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::pubsub::{Answer, ChannelFilter, Kind, Notifications, Packet, Request};
+use sunstar_wire::pubsub::{ChannelFilter, Kind, Notifications, Packet, PubSubReply, Request};
 
 use super::broker::{Broker, Endpoint, NodeStatus, REMOTE_WINDOW_BYTES};
 use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, UNREACHABLE_QUEUE_TTL};
@@ -78,7 +78,7 @@ impl Network {
                     });
                     sent.extend(broker.packets.drain(..).map(|(to, packet)| (own, to, packet)));
                     self.receiver_counts
-                        .extend(broker.outcomes.drain(..).map(|it| it.1.unwrap()[0].count));
+                        .extend(broker.outcomes.drain(..).map(|it| it.1.unwrap()[0].match_count));
                 }
             }
             for (from, to, packet) in sent {
@@ -91,15 +91,15 @@ impl Network {
         match to {
             Endpoint::Gateway => {
                 let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
-                let heard = self.received.entry(from).or_default();
-                let pieces = self.received_chunks.entry(from).or_default();
+                let received = self.received.entry(from).or_default();
+                let chunks = self.received_chunks.entry(from).or_default();
                 let answers = batch.requests().map(|request| {
                     match request {
                         Request::Publish(_, channel, _) | Request::Begin(_, _, channel, _) => {
-                            heard.push(channel.escape_ascii().to_string());
+                            received.push(channel.escape_ascii().to_string());
                         }
-                        Request::Chunk(_, _, bytes) => pieces.extend_from_slice(bytes),
-                        Request::MessagesLost(_) => heard.push("lost".to_owned()),
+                        Request::Chunk(_, _, bytes) => chunks.extend_from_slice(bytes),
+                        Request::MessagesLost(_) => received.push("lost".to_owned()),
                         _ => {}
                     }
                     let counts = match request {
@@ -107,7 +107,7 @@ impl Network {
                         Request::Begin(..) | Request::Chunk(..) => from.node.0 != 2,
                         _ => matches!(request, Request::Publish(..)),
                     };
-                    Answer { count: counts.into(), ..Answer::default() }
+                    PubSubReply { match_count: counts.into(), ..PubSubReply::default() }
                 });
                 self.packets.push((self.now, from, to, Packet::Ack(id, answers.collect())));
             }
@@ -232,8 +232,8 @@ fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
         // Publishers may stop waiting for a node behind a bad link.
         assert!(seed > 0 || network.receiver_counts == [6, 4, 6], "{:?}", network.receiver_counts);
         assert!(network.is_idle() && network.received.len() == 6, "seed {seed}");
-        for (core, heard) in &network.received {
-            assert_eq!(heard, &["before", "long", "after"], "seed {seed}");
+        for (core, received) in &network.received {
+            assert_eq!(received, &["before", "long", "after"], "seed {seed}");
             let expected = if core.node.0 == 2 { &[][..] } else { &message };
             assert!(network.received_chunks[core] == expected, "seed {seed}: {core}");
         }
@@ -246,17 +246,17 @@ fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long
         let (mut network, message) = (Network::new(), long_message());
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.run_for(SHORT_WAIT);
-        let begun = network.received_chunks[&peer(3, 1)].len();
-        assert!((1..message.len() / 2).contains(&begun), "{begun}");
+        let partial_len = network.received_chunks[&peer(3, 1)].len();
+        assert!((1..message.len() / 2).contains(&partial_len), "{partial_len}");
         network.partition = Some(NodeStatus::Down);
         network.run_for(outage);
         network.reconnect(3);
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
         network.run_for(UNREACHABLE_QUEUE_TTL);
-        let (heard, pieces) =
+        let (received, chunks) =
             (network.received[&peer(3, 1)].join(" "), &network.received_chunks[&peer(3, 1)]);
-        assert_eq!(heard, if is_lost { "long lost next" } else { "long next" });
-        assert!(pieces.ends_with(&message) && is_lost != (*pieces == message.repeat(2)));
+        assert_eq!(received, if is_lost { "long lost next" } else { "long next" });
+        assert!(chunks.ends_with(&message) && is_lost != (*chunks == message.repeat(2)));
         assert_eq!(network.receiver_counts, [1, 4]);
     }
 }

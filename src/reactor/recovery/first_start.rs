@@ -59,8 +59,8 @@ impl Replica {
     /// Logs that a replica which may have lost data is repaired, unless this was the group's first start.
     pub(crate) fn log_repair(&self) {
         let (term, last) = (self.raft.term(), self.raft.last_index());
-        let begins = term == Term(0) && last == Index::ZERO;
-        if self.output.doubt_ended && !begins {
+        let is_first_start = term == Term(0) && last == Index::ZERO;
+        if self.output.doubt_ended && !is_first_start {
             tracing::info!(group = %self.group, "repaired: the replica counts again");
         }
     }

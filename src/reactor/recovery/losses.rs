@@ -20,7 +20,7 @@ pub(super) struct DataLosses {
     /// The kind of data that the log may have lost, recorded at an earlier start or detected at this one.
     log_loss: Option<Doubt>,
     /// Whether some loss was found at this start, and so is not recorded yet.
-    has_new: bool,
+    has_unrecorded: bool,
     /// Whether the newest snapshot is lost, and the log alone cannot rebuild the state.
     snapshot_lost: bool,
 }
@@ -30,16 +30,16 @@ impl DataLosses {
     /// replica's votes and acknowledgements. A sole voter has nobody to ask.
     pub(super) fn for_blank_disk() -> Self {
         let log_loss = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
-        Self { log_loss, has_new: log_loss.is_some(), snapshot_lost: false }
+        Self { log_loss, has_unrecorded: log_loss.is_some(), snapshot_lost: false }
     }
 
     /// Determines the data losses from a group's recovered `log`. `snapshot` is true if its newest snapshot is damaged.
     pub(super) fn from_log(log: &RecoveredGroup, snapshot: bool) -> Self {
-        // A group that left this node keeps its votes only.
+        // A lost snapshot does not matter for a group that left this node, because only its votes are kept.
         let snapshot = snapshot && !log.retired && !is_log_self_contained(log);
         let snapshot = snapshot && !is_planted(PlantedBug::LostSnapshotIgnored);
-        let has_new = log.entries_lost || log.votes_lost || snapshot;
-        Self { log_loss: log.loss_kind().map(loss_kind), has_new, snapshot_lost: snapshot }
+        let has_unrecorded = log.entries_lost || log.votes_lost || snapshot;
+        Self { log_loss: log.loss_kind().map(loss_kind), has_unrecorded, snapshot_lost: snapshot }
     }
 
     pub(super) fn kind(self) -> Option<Doubt> {
@@ -47,8 +47,8 @@ impl DataLosses {
     }
 
     /// Builds the log record of a newly detected data loss, if any. The log resumes after index `last`.
-    pub(super) fn record(self, last: Index) -> Option<LossRecord> {
-        let kind = self.kind().filter(|_| self.has_new).map(encode_loss_kind)?;
+    pub(super) fn to_log_record(self, last: Index) -> Option<LossRecord> {
+        let kind = self.kind().filter(|_| self.has_unrecorded).map(encode_loss_kind)?;
         Some(LossRecord { kind, resume_after: last })
     }
 
@@ -64,15 +64,16 @@ impl DataLosses {
 /// Whether the log is usable without a snapshot: it starts at the first entry, or is empty and already marked as having
 /// lost data.
 fn is_log_self_contained(log: &RecoveredGroup) -> bool {
-    let begun = log.last_reset.is_none_or(|mark| mark.index == Index::ZERO);
-    let noted = log.data_loss.is_some() && log.entries.is_empty();
-    begun && log.entries.first().map_or(noted, |first| first.index == Index::ZERO.next())
+    let is_from_start = log.last_reset.is_none_or(|mark| mark.index == Index::ZERO);
+    let is_loss_recorded = log.data_loss.is_some() && log.entries.is_empty();
+    is_from_start
+        && log.entries.first().map_or(is_loss_recorded, |first| first.index == Index::ZERO.next())
 }
 
 /// Returns the log assumed on an empty disk for a group that this node joined after its founding. The replica is
 /// created when a leader writes to it, but may have lost data, since an earlier one may have existed.
-pub(super) fn emptied_disk_log() -> RecoveredGroup {
-    let data_loss = DataLosses::for_blank_disk().record(Index::ZERO);
+pub(super) fn log_for_blank_disk() -> RecoveredGroup {
+    let data_loss = DataLosses::for_blank_disk().to_log_record(Index::ZERO);
     RecoveredGroup { retired: true, data_loss, ..RecoveredGroup::default() }
 }
 
@@ -102,32 +103,32 @@ pub(super) fn report_sole_voters(node: NodeId, replicas: &[Replica]) {
 impl Replica {
     /// Logs a data loss that was detected from the leader's messages, so that it is remembered across a restart.
     pub(crate) fn record_noticed_loss(&mut self, core: &mut Core) {
-        if let Some(doubt) = self.raft.take_noticed_loss() {
+        if let Some(loss) = self.raft.take_noticed_loss() {
             tracing::warn!(
                 group = %self.group,
                 "the disk lacks entries that this replica has acknowledged, as after a return to an earlier copy: it \
                  does not vote until it is repaired"
             );
-            core.persistence.log_mut().stage_data_loss(self.group, loss_record(doubt));
+            core.persistence.log_mut().stage_data_loss(self.group, loss_record(loss));
         }
     }
 }
 
 /// Builds a log record of possible data loss that truncates no entries.
-fn loss_record(doubt: Doubt) -> LossRecord {
-    LossRecord { kind: encode_loss_kind(doubt), resume_after: Index(u64::MAX) }
+fn loss_record(loss: Doubt) -> LossRecord {
+    LossRecord { kind: encode_loss_kind(loss), resume_after: Index(u64::MAX) }
 }
 
-pub(crate) fn loss_kind_name(doubt: Doubt) -> &'static str {
-    match doubt {
+pub(crate) fn loss_kind_name(loss: Doubt) -> &'static str {
+    match loss {
         Doubt::Entries => "entries",
         Doubt::Votes => "votes",
         Doubt::Blank => "everything",
     }
 }
 
-fn encode_loss_kind(doubt: Doubt) -> u8 {
-    match doubt {
+fn encode_loss_kind(loss: Doubt) -> u8 {
+    match loss {
         Doubt::Entries => LossRecord::LOST_ENTRIES,
         Doubt::Votes => LossRecord::LOST_VOTES,
         Doubt::Blank => LossRecord::LOST_ALL,

@@ -57,7 +57,7 @@ impl Survivor {
     }
 }
 
-/// The operator's decision to force new voters, with what follows from it for all groups of a node.
+/// The plan of a forced recovery on one node: the new voters, the abandoned groups and the entries' timestamps.
 #[derive(Clone, Debug)]
 pub struct VoterOverride {
     voters: Vec<NodeId>,
@@ -104,7 +104,7 @@ impl OfflineCore {
         self.replicas.iter().map(summarize_replica).collect()
     }
 
-    /// Makes the voters of `forcing` the whole group: see `Raft::force_configuration`. That is durable once the effects
+    /// Makes the voters of `plan` the whole group: see `Raft::force_configuration`. That is durable once the effects
     /// of `issue_writes` are done.
     ///
     /// # Errors
@@ -115,16 +115,16 @@ impl OfflineCore {
     pub fn force_voters(
         &mut self,
         group: GroupId,
-        forcing: &VoterOverride,
+        plan: &VoterOverride,
     ) -> Result<Survivor, ForceError> {
         let replica = self.replicas.iter_mut().find(|replica| replica.group == group);
         let replica = replica.expect("one of the survivors");
-        replica.raft.force_configuration(&forcing.voters, &mut replica.output)?;
+        replica.raft.force_configuration(&plan.voters, &mut replica.output)?;
         let mut payload = Vec::new();
         if group.lane() == 0 {
-            Order::Recovered { lost_groups: forcing.abandoned_groups.clone() }.encode(&mut payload);
+            Order::Recovered { lost_groups: plan.abandoned_groups.clone() }.encode(&mut payload);
         }
-        let stamp = forcing.timestamps[&group.base()];
+        let stamp = plan.timestamps[&group.base()];
         replica.raft.force_command(stamp, Bytes::copy_of(&payload), &mut replica.output);
         self.core.persistence.stage(group, &mut replica.output, StagingRole::Other);
         Ok(summarize_replica(replica))
@@ -142,7 +142,7 @@ impl OfflineCore {
 
     /// Records that a log write is durable.
     pub fn write_completed(&mut self, write: WriteId) {
-        // The released messages are for a Raft that never runs, so they are dropped.
+        // Drop the messages that waited for this write, because Raft does not run offline.
         drop(self.core.persistence.write_completed(write));
     }
 
@@ -171,7 +171,7 @@ fn summarize_replica(replica: &Replica) -> Survivor {
 fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
     let (machine, raft) = (&replica.machine, &replica.raft);
     let (mut version, mut slots) = (machine.version(), machine.served_slots().clone());
-    machine.moving_slots().for_each(|(slot, _)| slots.insert(slot));
+    machine.migrating_slots().for_each(|(slot, _)| slots.insert(slot));
     let entries = raft.entries_between(replica.durable.snapshot_index, raft.last_index());
     for entry in entries.into_iter().flatten().filter(|it| it.kind == EntryKind::Command) {
         let mut rest: &[u8] = &entry.payload;
@@ -186,7 +186,7 @@ fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
                 Some(Order::Adopt { owned_slots, lost_slots, .. }) => {
                     slots = slots_of(&owned_slots).chain(slots_of(&lost_slots)).collect();
                 }
-                Some(Order::Settle(award)) => slots = slots_of(&award.slots).collect(),
+                Some(Order::Settle(assignment)) => slots = slots_of(&assignment.slots).collect(),
                 _ => {}
             }
         }

@@ -6,7 +6,7 @@
 pub(crate) mod first_start;
 pub(crate) mod losses;
 pub(crate) mod lost_quorum;
-pub(crate) mod outline;
+pub(crate) mod summaries;
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ use sunstar_raft::{Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMe
 use sunstar_wal::{self as wal, RecoveredGroup};
 
 use self::losses::DataLosses;
-use self::outline::RecoveredEntries;
+use self::summaries::RecoveredEntries;
 use crate::config::{ReactorConfig, RecoverError};
 use crate::convert::map::first_configuration;
 use crate::core::Core;
 use crate::replica::Replica;
-use crate::state::catching_up::CatchingUp;
+use crate::state::catching_up::CatchUpProgress;
 use crate::state::snapshots::stream::{LoadedSnapshot, SnapshotContents};
 use crate::state::storage::persistence::Persistence;
 
@@ -61,7 +61,7 @@ pub(crate) fn recover(
     let map = config.shard_map.clone();
     if newest.is_empty() && logs.is_empty() && !has_unknown_loss {
         for group in groups_joined_later(&config) {
-            let log = losses::emptied_disk_log();
+            let log = losses::log_for_blank_disk();
             retired.push(group);
             found.extend(log.data_loss.map(|record| (group, record)));
             logs.insert(group, log);
@@ -84,7 +84,7 @@ pub(crate) fn recover(
             {
                 retired.push(info.id);
                 if info.members.contains(&config.node) {
-                    let log = losses::emptied_disk_log();
+                    let log = losses::log_for_blank_disk();
                     found.extend(log.data_loss.map(|record| (info.id, record)));
                     return log;
                 }
@@ -108,15 +108,17 @@ pub(crate) fn recover(
         if !has_replica(&config, info, snapshot.as_ref(), &log) {
             removals.extend(snapshot.map(|_| info.id));
             replicas.push(retired_replica(now, &config, info.id, &log));
-            found.extend(losses.record(Index::ZERO).map(|record| (info.id, record)));
+            found.extend(losses.to_log_record(Index::ZERO).map(|record| (info.id, record)));
             continue;
         }
-        let reset = snapshot.as_ref().and_then(|loaded| missed_reset(&loaded.meta, &log));
+        let reset = snapshot.as_ref().and_then(|loaded| pending_log_reset(&loaded.meta, &log));
         let data_loss = losses.kind();
         let mut replica =
             restore_replica(now, &config, info, snapshot, reset.is_some(), log, data_loss)?;
-        replica.catching_up = CatchingUp::at_start(&replica.raft);
-        found.extend(losses.record(replica.raft.last_index()).map(|record| (info.id, record)));
+        replica.catching_up = CatchUpProgress::at_start(&replica.raft);
+        found.extend(
+            losses.to_log_record(replica.raft.last_index()).map(|record| (info.id, record)),
+        );
         replicas.push(replica);
         resets.extend(reset.map(|mark| (info.id, mark)));
     }
@@ -162,9 +164,9 @@ fn hosted_groups<'a>(
     lost_any: bool,
 ) -> Vec<&'a GroupInfo> {
     let ours = |info: &&GroupInfo| {
-        let home = ShardMap::home_core(info.id, config.smp) == config.core;
+        let is_home_core = ShardMap::home_core(info.id, config.smp) == config.core;
         let known = snapshots.contains_key(&info.id) || logs.contains_key(&info.id);
-        home && (known || lost_any || info.founders.contains(&config.node))
+        is_home_core && (known || lost_any || info.founders.contains(&config.node))
     };
     config.shard_map.all_groups().filter(ours).collect()
 }
@@ -187,12 +189,12 @@ fn has_replica(
     snapshot: Option<&SnapshotContents>,
     log: &RecoveredGroup,
 ) -> bool {
-    let begun = snapshot.is_some() || !log.entries.is_empty();
+    let has_data = snapshot.is_some() || !log.entries.is_empty();
     let reset = log.last_reset.map(|mark| mark.index);
     // A reset at index 0 means that the replica was created again, and has received nothing yet.
     let first = reset.is_none() && info.founders.contains(&config.node);
     let lost = log.entries_lost || log.data_loss.is_some();
-    !log.retired && (begun || first || lost || reset > Some(Index::ZERO))
+    !log.retired && (has_data || first || lost || reset > Some(Index::ZERO))
 }
 
 /// Whether the disk has no record of a group that this node founded with other nodes. The possible data loss is the
@@ -217,7 +219,7 @@ fn has_run_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) ->
     if has_joined {
         (is_first || has_changed) && info.incarnation_of(config.node) != Some(config.incarnation)
     } else {
-        // Here only a core's directory was emptied. With other founders, the blank replica queries them instead.
+        // Only this core's directory was wiped. If the group has other founders, the empty replica queries them instead.
         is_first && has_changed && !is_founded_with_others(config, info)
     }
 }
@@ -249,7 +251,7 @@ pub(crate) fn founding_replica(
         // Log a hard state, so that the disk does not look blank after a restart.
         replica.output.hard_state = Some(HardState::default());
     }
-    let record = losses.record(replica.raft.last_index());
+    let record = losses.to_log_record(replica.raft.last_index());
     (replica, record)
 }
 
@@ -260,8 +262,8 @@ fn retired_replica(
     group: GroupId,
     log: &RecoveredGroup,
 ) -> Replica {
-    let (hard_state, doubt) = (hard_state_of(log), DataLosses::from_log(log, false).kind());
-    placeholder_replica(now, config, group, hard_state, doubt, 0)
+    let (hard_state, loss) = (hard_state_of(log), DataLosses::from_log(log, false).kind());
+    placeholder_replica(now, config, group, hard_state, loss, 0)
 }
 
 /// Builds the placeholder for an absent replica. `salt` must differ for each instance of the replica in this process.
@@ -275,8 +277,8 @@ pub(crate) fn placeholder_replica(
 ) -> Replica {
     let mut raft_config = raft_config(config, group, None);
     raft_config.seed ^= salt << 40;
-    let (stored, life) = (Stored { hard_state, doubt, ..Stored::default() }, raft_config.seed);
-    let raft = start_raft(now, raft_config, stored, life);
+    let (stored, run_id) = (Stored { hard_state, doubt, ..Stored::default() }, raft_config.seed);
+    let raft = start_raft(now, raft_config, stored, run_id);
     let machine = initial_state(group);
     let mut replica = Replica::new(group, raft, machine);
     replica.membership.mark_absent();
@@ -325,8 +327,8 @@ fn restore_replica(
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
     // The seed identifies this run of the replica, because it is drawn anew at each start of the process.
-    let life = raft_config.seed;
-    let mut raft = start_raft(now, raft_config, stored, life);
+    let run_id = raft_config.seed;
+    let mut raft = start_raft(now, raft_config, stored, run_id);
     if let Some(first_summarized) = first_summarized {
         raft.leave_on_disk(first_summarized, &payload_lengths);
     }
@@ -338,7 +340,7 @@ fn restore_replica(
 /// Returns the position to reset the log to, if it ends before the snapshot or conflicts with it. That happens when the
 /// node crashed after storing a leader's snapshot but before logging the reset. No entry of that log beyond the
 /// snapshot was ever acknowledged.
-fn missed_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotMark> {
+fn pending_log_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotMark> {
     let at = |record: &&wal::EntryRecord| record.index == meta.index;
     let marked = log.last_reset.is_some_and(|mark| mark.index >= meta.index);
     let fits = match log.entries.iter().find(at) {
@@ -357,9 +359,9 @@ fn entries_after(
 ) -> Result<RecoveredEntries, RecoverError> {
     let reset = log.last_reset.map_or(meta.index, |mark| mark.index);
     let first = log.entries.first().map_or(meta.index, |entry| entry.index.previous());
-    let begins = reset.max(first);
-    if begins > meta.index {
-        return Err(RecoverError::LogGap { group, first: begins.next(), snapshot: meta.index });
+    let start = reset.max(first);
+    if start > meta.index {
+        return Err(RecoverError::LogGap { group, first: start.next(), snapshot: meta.index });
     }
     let after = log.entries.into_iter().filter(|record| record.index > meta.index);
     RecoveredEntries::from_records(after).ok_or(RecoverError::LaterVersion { group })
@@ -373,8 +375,8 @@ fn initial_snapshot_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta
     SnapshotMeta { configuration, ..Default::default() }
 }
 
-fn start_raft(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Raft {
-    let mut raft = Raft::with_life(now, config, stored, life);
+fn start_raft(now: Time, config: RaftConfig, stored: Stored, run_id: u64) -> Raft {
+    let mut raft = Raft::with_life(now, config, stored, run_id);
     raft.ask_quorum_first(READ_FALLBACK_AFTER);
     raft
 }

@@ -9,7 +9,7 @@ use super::Replica;
 use crate::core::Core;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::current_entry::apply_empty_entry;
-use crate::state::movement::state::GroupState;
+use crate::state::movement::state::GroupSlots;
 
 impl Replica {
     /// Applies committed entries until a long-running one is suspended. Later entries stay in Raft's output.
@@ -17,7 +17,7 @@ impl Replica {
         let mut committed = std::mem::take(&mut self.output.committed);
         let mut done = 0;
         for entry in &committed {
-            // In a group with several lanes, the merge takes the entries out of the log instead.
+            // With several lanes (Raft logs), entries are not applied here: the merger reads them from the log.
             if self.is_multi_lane() || self.maybe_start_merge(entry) {
                 done = committed.len();
                 break;
@@ -97,7 +97,7 @@ impl Replica {
     pub(crate) fn set_state(&mut self, (machine, cut): (Machine, Option<Cut>), core: &mut Core) {
         self.abandon_suspended(core);
         self.reset_merge(cut);
-        self.slots = GroupState::load(&machine).expect("an annex is read where it is taken in");
+        self.slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
         self.shard_master.reload(&machine);
         self.moves.reset();
         self.end_stall(core);

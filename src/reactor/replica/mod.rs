@@ -1,15 +1,15 @@
 //! One group's replica on this core: Raft, the state machine, and each subsystem's state for the group.
 //!
-//! The submodules have the operations that all subsystems use: status checks (`standing`), log positions (`places`),
-//! log time (`clock`), `applying` entries, `serving` requests, and time-sliced `long_calls`.
+//! The submodules have the operations that all subsystems use: status checks (`predicates`), log positions (`places`),
+//! log time (`clock`), `applying` entries, `serving` requests, and time-sliced `long_commands`.
 
 mod applying;
 pub(crate) mod clock;
 mod learners;
-mod long_calls;
+mod long_commands;
 mod places;
+mod predicates;
 mod serving;
-mod standing;
 
 use sunstar_base::{GroupId, Index, Term, Time};
 use sunstar_kv::{DataSize, Machine};
@@ -20,16 +20,16 @@ use sunstar_wire::peer::PeerBody;
 use crate::core::Core;
 use crate::pubsub::events::Publisher;
 use crate::state::agreement::DivergenceState;
-use crate::state::catching_up::CatchingUp;
-use crate::state::clients::Requests;
-use crate::state::clients::queue::Queue;
+use crate::state::catching_up::CatchUpProgress;
+use crate::state::clients::PendingRequests;
+use crate::state::clients::queue::ProposalQueue;
 use crate::state::leadership::Leadership;
 use crate::state::master::{MasterState, UpgradeIndex};
 use crate::state::membership::Membership;
 use crate::state::memory::{MemoryUsage, ReplicaMemory};
-use crate::state::merging::Lanes;
+use crate::state::merging::LaneState;
 use crate::state::movement::MigrationState;
-use crate::state::movement::state::GroupState;
+use crate::state::movement::state::GroupSlots;
 use crate::state::snapshots::IncomingSnapshot;
 use crate::state::storage::DurableProgress;
 use crate::state::time::GroupTime;
@@ -44,9 +44,9 @@ pub(crate) struct Replica {
     /// The replica's memory usage as last added to `Core::usage`.
     pub last_usage: MemoryUsage,
     /// The group's epoch and moving slots, decoded from the metadata stored in the state machine.
-    pub slots: GroupState,
+    pub slots: GroupSlots,
     /// The control commands not yet in the log, oldest first. They are dropped if they cannot be proposed.
-    pub control_queue: Queue,
+    pub control_queue: ProposalQueue,
     /// The index of the last control entry that this leader proposed, or 0.
     pub last_control_index: Index,
     /// Whether this replica is listed in `Host::touched_replicas`.
@@ -59,16 +59,16 @@ pub(crate) struct Replica {
     pub reads_timer: Option<Time>,
 
     // The remaining fields hold each subsystem's state for this group.
-    pub requests: Requests,
+    pub requests: PendingRequests,
     pub memory: ReplicaMemory,
     pub durable: DurableProgress,
-    pub catching_up: CatchingUp,
+    pub catching_up: CatchUpProgress,
     pub download: IncomingSnapshot,
     pub leadership: Leadership,
     pub membership: Membership,
     pub time: GroupTime,
     pub divergence: DivergenceState,
-    pub lanes: Lanes,
+    pub lanes: LaneState,
     pub moves: MigrationState,
     pub publisher: Publisher,
     pub shard_master: MasterState,
@@ -79,22 +79,22 @@ impl Replica {
     pub(crate) fn new(group: GroupId, raft: Raft, machine: Machine) -> Self {
         let timer = raft.deadline();
         let durable = DurableProgress::new(&raft);
-        let slots = GroupState::load(&machine).expect("an annex is read where it is taken in");
+        let slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
         let shard_master = MasterState::from_machine(&machine);
         Self {
             group,
             raft,
             output: raft::Output::default(),
             machine,
-            lanes: Lanes::new(group),
+            lanes: LaneState::new(group),
             last_usage: MemoryUsage::default(),
             slots,
             moves: MigrationState::default(),
             publisher: Publisher::default(),
-            control_queue: Queue::default(),
+            control_queue: ProposalQueue::default(),
             last_control_index: Index::ZERO,
             upgrade_index: UpgradeIndex::default(),
-            requests: Requests::default(),
+            requests: PendingRequests::default(),
             memory: ReplicaMemory::default(),
             needs_processing: false,
             apply_deferred: false,
@@ -104,7 +104,7 @@ impl Replica {
             time: GroupTime::default(),
             leadership: Leadership::default(),
             durable,
-            catching_up: CatchingUp::default(),
+            catching_up: CatchUpProgress::default(),
             divergence: DivergenceState::default(),
             membership: Membership::default(),
             shard_master,

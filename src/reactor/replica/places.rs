@@ -21,7 +21,7 @@ impl Replica {
             let index = self.raft.applied_index();
             return (index, self.raft.term_at(index).unwrap_or_default());
         }
-        let own = self.lanes.merger.as_ref().and_then(|merging| merging.merge.point(self.group));
+        let own = self.lanes.merger.as_ref().and_then(|merger| merger.merge.point(self.group));
         let (index, term, _) = self.machine.applied();
         own.map_or((index, term), |point| (point.index, point.term))
     }
@@ -35,7 +35,7 @@ impl Replica {
     /// The last entry of `lane` that this group's state includes.
     pub(crate) fn applied_in_lane(&self, lane: GroupId) -> Index {
         match &self.lanes.merger {
-            Some(merging) => merging.merge.point(lane).map_or(Index::ZERO, |point| point.index),
+            Some(merger) => merger.merge.point(lane).map_or(Index::ZERO, |point| point.index),
             None if lane == self.group => self.applied_index(),
             None => Index::ZERO,
         }
@@ -45,14 +45,13 @@ impl Replica {
     pub(crate) fn last_known_index(&self) -> Index {
         self.lanes.merger.as_ref().map_or_else(
             || self.raft.last_index(),
-            |merging| merging.merge.index().plus(merging.merge.waiting() as u64),
+            |merger| merger.merge.index().plus(merger.merge.waiting() as u64),
         )
     }
 
     /// How many entries are known here that are not applied, those of other lanes included.
     pub(crate) fn unapplied_count(&self) -> u64 {
-        let waiting =
-            self.lanes.merger.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
+        let waiting = self.lanes.merger.as_ref().map_or(0, |merger| merger.merge.waiting() as u64);
         self.raft.last_index().0 - self.raft.applied_index().0 + waiting
     }
 
@@ -60,7 +59,7 @@ impl Replica {
     /// them.
     pub(crate) fn snapshot_position(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
         let (mut index, mut term, mut timestamp) = self.machine.applied();
-        let cut = self.lanes.merger.as_ref().map(|merging| merging.merge.cut());
+        let cut = self.lanes.merger.as_ref().map(|merger| merger.merge.cut());
         if let Some(point) = cut.as_ref().and_then(|cut| cut.lanes.get(&self.group)) {
             if let Some(own) = snapshot_meta_of(point, map.group(self.group)) {
                 return (own, cut);
@@ -73,26 +72,26 @@ impl Replica {
 
     /// Whether a received state at the lane positions `cut` is older than the snapshot that the local logs continue from.
     pub(crate) fn is_snapshot_stale(&self, cut: Option<&Cut>) -> bool {
-        self.lanes.merger.as_ref().is_some_and(|merging| merging.is_snapshot_stale(cut))
+        self.lanes.merger.as_ref().is_some_and(|merger| merger.is_snapshot_stale(cut))
     }
 
     /// Records that a snapshot of the state is durable. `cut`: its position in each lane.
     pub(crate) fn record_durable_snapshot(&mut self, cut: Option<Cut>) {
-        if let Some((merging, cut)) = self.lanes.merger.as_mut().zip(cut) {
-            (merging.snapshot_index, merging.snapshot_positions) = (cut.index, Some(cut));
-            merging.has_new_snapshot = true;
+        if let Some((merger, cut)) = self.lanes.merger.as_mut().zip(cut) {
+            (merger.snapshot_index, merger.snapshot_positions) = (cut.index, Some(cut));
+            merger.has_new_snapshot = true;
         }
     }
 
     /// Restarts the merge at a new state's lane positions, `cut`, or stops merging if that state has one lane.
     pub(crate) fn reset_merge(&mut self, cut: Option<Cut>) {
         match (&mut self.lanes.merger, cut) {
-            (Some(merging), Some(cut)) => merging.restart_from_snapshot(cut),
-            (merging, cut) => *merging = cut.map(|cut| Box::new(Merger::restored(cut))),
+            (Some(merger), Some(cut)) => merger.restart_from_snapshot(cut),
+            (merger, cut) => *merger = cut.map(|cut| Box::new(Merger::restored(cut))),
         }
     }
 
-    /// Begins to merge if `entry` adds a second lane to the group. Returns whether it did.
+    /// Starts merging logs if `entry` adds a second lane (Raft log) to the group. Returns whether it did.
     pub(crate) fn maybe_start_merge(&mut self, entry: &raft::Entry) -> bool {
         if entry.kind != EntryKind::Command || parse_added_lane(&entry.payload).is_none() {
             return false;
@@ -112,10 +111,10 @@ impl Replica {
 
     /// The next lane that the map gives the group and that its log has not added yet.
     pub(crate) fn missing_lane(&self, map: &ShardMap) -> Option<GroupId> {
-        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.has_begun() {
+        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.has_first_epoch() {
             return None;
         }
-        let merge = self.lanes.merger.as_ref().map(|merging| &merging.merge);
+        let merge = self.lanes.merger.as_ref().map(|merger| &merger.merge);
         let is_new = |lane: &GroupId| match merge {
             Some(merge) => merge.next_index(*lane).is_some() && !merge.takes_part(*lane),
             None => *lane != self.group,
@@ -126,7 +125,7 @@ impl Replica {
     /// For a secondary lane: returns the position up to which its log can be compacted, if beyond its last snapshot.
     pub(crate) fn compact_limit(&self) -> Option<&SnapshotMeta> {
         let covered = &self.lanes.sender.as_ref()?.last_snapshot;
-        // The lane's log may lag behind an installed state.
+        // A snapshot received from a leader may be ahead of this lane's log, which cannot be compacted that far yet.
         let is_new = self.durable.snapshot_index < covered.index;
         (is_new && covered.index <= self.raft.applied_index()).then_some(covered)
     }

@@ -8,14 +8,14 @@ use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::clients::answers::Header;
+use crate::state::clients::answers::ReplyContext;
 use crate::state::clients::answers::rounds::{PausedRead, RoundProgress};
-use crate::state::clients::reads::Batch;
+use crate::state::clients::reads::ReadRound;
 
 impl Replica {
     /// Returns the group, epoch and leader that every reply of this replica carries.
-    pub(crate) fn reply_context(&self, core: &Core) -> Header {
-        Header {
+    pub(crate) fn reply_context(&self, core: &Core) -> ReplyContext {
+        ReplyContext {
             group: self.group.base(),
             epoch: core.map.epoch,
             leader: self.raft.leader().or_else(|| core.known_leader(self.group)),
@@ -90,25 +90,25 @@ impl Replica {
         let early = is_planted(PlantedBug::ReadBeforeApplied);
         let applied = if early { Index(u64::MAX) } else { self.applied_index() };
         let time = self.log_time(core, now);
-        self.answer_confirmed(core, time, |_, index| index <= applied);
+        self.answer_confirmed_reads(core, time, |_, index| index <= applied);
     }
 
-    /// Answers the confirmed read rounds whose index is applied according to `sees`, up to the limit for one event-loop
+    /// Answers the confirmed read rounds whose index is applied according to `is_applied`, up to the limit for one event-loop
     /// turn. Returns whether more remain.
-    pub(crate) fn answer_confirmed(
+    pub(crate) fn answer_confirmed_reads(
         &mut self,
         core: &mut Core,
         time: WallTime,
-        sees: impl Fn(Option<GroupId>, Index) -> bool,
+        is_applied: impl Fn(Option<GroupId>, Index) -> bool,
     ) -> bool {
         if !self.may_start_work(core) {
             return self.requests.reads.has_confirmed();
         }
         let clock = self.machine.clock();
-        while let Some(round) = self.requests.reads.pop_confirmed(clock, &sees) {
+        while let Some(round) = self.requests.reads.pop_confirmed(clock, &is_applied) {
             if self.is_fenced(core) {
                 self.refuse_all(core, &round.waiters[round.answered_count..], Outcome::NotLeader);
-            } else if !self.answer_round(core, time, round, None) {
+            } else if !self.answer_read_round(core, time, round, None) {
                 return true;
             }
         }
@@ -116,27 +116,34 @@ impl Replica {
     }
 
     /// Answers a batch of reads, or resumes its suspended frame with `rest`. Returns whether the next batch may follow.
-    pub(super) fn answer_round(
+    pub(super) fn answer_read_round(
         &mut self,
         core: &mut Core,
         time: WallTime,
-        mut round: Batch,
+        mut round: ReadRound,
         rest: Option<PausedRead>,
     ) -> bool {
         if rest.is_none() {
             // A full node goes on serving reads, so they may use a quarter of its memory beyond what is free.
             let memory = core.config.memory_max;
-            let room = memory.saturating_sub(core.node_usage()).saturating_add(memory / 4);
-            let room = room.saturating_sub(core.read_copies.bytes_excluding(self.group));
+            let available = memory.saturating_sub(core.node_usage()).saturating_add(memory / 4);
+            let available = available.saturating_sub(core.read_copies.bytes_excluding(self.group));
             // Split the read memory among the replicas, because one command may make every group buffer a reply.
-            self.machine.set_read_memory_limit(room, room / core.memory.node_replicas());
-            self.machine
-                .divide_read_memory(core.long_calls.owner_count(core.config.node, &core.map));
+            self.machine.set_read_memory_limit(available, available / core.memory.node_replicas());
+            self.machine.divide_read_memory(
+                core.long_commands.slot_owner_count(core.config.node, &core.map),
+            );
         }
         let (context, replies) = (self.reply_context(core), &mut core.outbox.replies);
         let (machine, locator) = (&mut self.machine, (&self.slots, &*core.map));
-        match core.outbox.answers.read(machine, locator, time, (&mut round, rest), context, replies)
-        {
+        match core.outbox.executor.read(
+            machine,
+            locator,
+            time,
+            (&mut round, rest),
+            context,
+            replies,
+        ) {
             RoundProgress::Complete => return true,
             RoundProgress::AwaitsExpiry(due) => {
                 round.awaited_time = due;
@@ -195,11 +202,11 @@ impl Replica {
         let (expired, evicted) =
             (self.machine.take_expired_count(), self.machine.take_evicted_count());
         if self.is_leader() {
-            core.outbox.answers.counters.expired += expired;
-            core.outbox.answers.counters.evicted += evicted;
+            core.outbox.executor.counters.expired += expired;
+            core.outbox.executor.counters.evicted += evicted;
         }
-        if let Some(asking) = self.memory.reserver.as_deref_mut().filter(|_| evicted > 0) {
-            asking.forget_refusal();
+        if let Some(reserver) = self.memory.reserver.as_deref_mut().filter(|_| evicted > 0) {
+            reserver.forget_refusal();
         }
     }
 

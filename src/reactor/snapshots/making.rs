@@ -13,25 +13,25 @@ use crate::replica::Replica;
 use crate::state::current_entry::apply_empty_entry;
 use crate::state::master::MasterState;
 use crate::state::movement::orders::ApplyTarget;
-use crate::state::movement::state::GroupState;
+use crate::state::movement::state::GroupSlots;
 use crate::state::snapshots::stream::SnapshotStream;
-use crate::state::snapshots::{Install, WriteJob, WritePurpose};
+use crate::state::snapshots::{PendingInstall, WriteJob, WritePurpose};
 
 pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
-    if let Some(making) = host.core.snapshots.chunk_written(number) {
-        let Some(i) = host.index_of(making.group) else { return };
+    if let Some(job) = host.core.snapshots.chunk_written(number) {
+        let Some(i) = host.index_of(job.group) else { return };
         host.touch(i);
-        host.core.finish_snapshot_write(making, &mut host.replicas[i], now);
+        host.core.finish_snapshot_write(job, &mut host.replicas[i], now);
     }
 }
 
 /// Aborts the snapshot being written, because the disk is full. A received snapshot must then be sent again by the leader.
 pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
-    let Some(making) = host.core.snapshots.chunk_failed(now, number) else { return };
-    host.core.persistence.free_for_snapshot(making.stream.frozen_bytes());
-    if let Some(i) = host.index_of(making.group) {
+    let Some(job) = host.core.snapshots.chunk_failed(now, number) else { return };
+    host.core.persistence.free_for_snapshot(job.stream.retained_bytes_max());
+    if let Some(i) = host.index_of(job.group) {
         host.touch(i);
-        host.core.abort_snapshot_write(making, &mut host.replicas[i]);
+        host.core.abort_snapshot_write(job, &mut host.replicas[i]);
     }
 }
 
@@ -41,23 +41,23 @@ impl Core {
         &mut self,
         group: GroupId,
         meta: SnapshotMeta,
-        install: Install,
+        install: PendingInstall,
         effects: &mut Effects,
     ) {
-        let (identity, place) = (self.config.identity(), (meta, install.lane_positions.clone()));
-        let stream = SnapshotStream::from_machine(identity, group, &install.machine, place);
+        let (identity, position) = (self.config.identity(), (meta, install.lane_positions.clone()));
+        let stream = SnapshotStream::from_machine(identity, group, &install.machine, position);
         self.start_snapshot_write(group, WritePurpose::Install(Box::new(install)), stream, effects);
     }
 
     /// Begins a snapshot of a replica, so that log segments can be freed.
     pub(crate) fn start_compaction(&mut self, replica: &mut Replica, effects: &mut Effects) {
         replica.durable.replay_instructions = 0;
-        let place = if replica.lanes.is_stateless() {
+        let position = if replica.lanes.is_stateless() {
             (replica.compact_limit().expect("a lane is covered only up to its state").clone(), None)
         } else {
             replica.snapshot_position(&self.map)
         };
-        let stream = self.snapshot_of(replica, place);
+        let stream = self.snapshot_of(replica, position);
         self.start_snapshot_write(replica.group, WritePurpose::Compaction, stream, effects);
     }
 
@@ -93,27 +93,27 @@ impl Core {
     }
 
     /// Drops a snapshot whose write failed on a full disk. If it came from a leader, also fails its transfer.
-    fn abort_snapshot_write(&mut self, making: WriteJob, replica: &mut Replica) {
-        if let WritePurpose::Install(install) = making.purpose {
+    fn abort_snapshot_write(&mut self, job: WriteJob, replica: &mut Replica) {
+        if let WritePurpose::Install(install) = job.purpose {
             self.discard_received(*install, replica);
         }
     }
 
     /// Frees a received state without installing it, and fails its transfer.
-    pub(crate) fn discard_received(&mut self, install: Install, replica: &mut Replica) {
-        let Install { from, transfer, bytes, machine, .. } = install;
+    pub(crate) fn discard_received(&mut self, install: PendingInstall, replica: &mut Replica) {
+        let PendingInstall { from, transfer, bytes, machine, .. } = install;
         self.garbage.add_machine(machine);
         replica.end_receiving(self, from, transfer, bytes, false);
     }
 
     /// Acts on a snapshot of `replica` that has become durable: trims the log, or installs the
     /// received state.
-    fn finish_snapshot_write(&mut self, making: WriteJob, replica: &mut Replica, now: Time) {
-        let SnapshotStream { meta, lane_positions, .. } = making.stream;
-        self.persistence.snapshot_made();
-        match making.purpose {
+    fn finish_snapshot_write(&mut self, job: WriteJob, replica: &mut Replica, now: Time) {
+        let SnapshotStream { meta, lane_positions, .. } = job.stream;
+        self.persistence.snapshot_completed();
+        match job.purpose {
             WritePurpose::Compaction => {
-                self.persistence.log_mut().trim(making.group, meta.index);
+                self.persistence.log_mut().trim(job.group, meta.index);
                 replica.record_durable_snapshot(lane_positions);
                 replica.report_compacted(now, meta);
             }
@@ -125,7 +125,7 @@ impl Core {
     /// way meanwhile.
     fn install_snapshot(
         &mut self,
-        install: Install,
+        install: PendingInstall,
         meta: SnapshotMeta,
         replica: &mut Replica,
         now: Time,
@@ -137,7 +137,7 @@ impl Core {
         if !wanted {
             return self.discard_received(install, replica);
         }
-        let Install { from, transfer, bytes, machine, lane_positions } = install;
+        let PendingInstall { from, transfer, bytes, machine, lane_positions } = install;
         let mark = wal::SnapshotMark { index: meta.index, term: meta.term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
         self.persistence.log_mut().trim(replica.group, meta.index);
@@ -149,16 +149,16 @@ impl Core {
 
 impl Replica {
     /// Replaces a quarantined state with the leader's snapshot, once this replica has applied up to the snapshot's index.
-    pub(crate) fn heal(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn install_repair_snapshot(&mut self, core: &mut Core, now: Time) {
         if self.machine.is_suspended() {
             return;
         }
         let applied = self.raft.applied_index();
-        let healing = self.divergence.quarantine.as_mut().and_then(|quarantine| {
+        let snapshot = self.divergence.quarantine.as_mut().and_then(|quarantine| {
             quarantine.repair_snapshot.take_if(|(meta, _)| meta.index <= applied)
         });
-        let Some((meta, install)) = healing else { return };
-        let Install { from, transfer, bytes, machine, lane_positions } = install;
+        let Some((meta, install)) = snapshot else { return };
+        let PendingInstall { from, transfer, bytes, machine, lane_positions } = install;
         let healed = match lane_positions {
             // With several lanes no replay is needed, because the entries after the snapshot are merged again.
             Some(lane_positions) => Some((machine, Some(lane_positions))),
@@ -181,7 +181,7 @@ impl Replica {
     /// not in memory.
     fn replay_onto(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
         let (context, map, group) = (self.reply_context(core), core.map.clone(), self.group);
-        let mut slots = GroupState::load(&machine).expect("an annex is read where it is taken in");
+        let mut slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
         let mut shard_master = MasterState::from_machine(&machine);
         let entries = self.raft.entries_between(machine.applied().0, self.applied_index())?;
         for entry in entries {

@@ -23,10 +23,10 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::chunk::{Chunk, ChunkAck};
 use crate::replica::Replica;
-use crate::state::snapshots::Install;
-use crate::state::snapshots::receiving::{ChunkResult, Sender, SnapshotReceiver};
-use crate::state::snapshots::sendings::{HeldBytesMax, TransferProgress};
-use crate::state::snapshots::stream::PIECE_BYTES;
+use crate::state::snapshots::PendingInstall;
+use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress};
+use crate::state::snapshots::receiving::{ChunkResult, SnapshotReceiver, TransferId};
+use crate::state::snapshots::stream::CHUNK_BYTES;
 
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
@@ -36,7 +36,7 @@ const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
 const DISCARD_BYTES_MIN: u64 = 4 << 20;
 
 /// The approximate snapshot bytes restored per event-loop turn: one or two milliseconds of work with small keys.
-const BYTES_PER_TURN: usize = PIECE_BYTES;
+const BYTES_PER_TURN: usize = CHUNK_BYTES;
 
 impl Replica {
     /// Begins to send a snapshot to the follower `to`, unless one is in flight already.
@@ -50,7 +50,7 @@ impl Replica {
             let request = (self.is_leader() && !is_asked).then_some(raft::SnapshotRequest { to });
             return self.output.snapshots.extend(request);
         }
-        let frozen_max = HeldBytesMax(core.config.memory_max);
+        let frozen_max = RetainedBytesMax(core.config.memory_max);
         if !core.peers.is_up(to)
             || self.is_quarantined()
             || core.snapshots.outgoing.is_full(self.machine.bytes(), frozen_max)
@@ -58,14 +58,14 @@ impl Replica {
             self.step(now, raft::Input::SnapshotFailed { to });
             return;
         }
-        let place = if self.lanes.is_stateless() {
+        let position = if self.lanes.is_stateless() {
             // A lane's snapshot is only usable once the follower's state has reached it, so send the earliest possible one.
             (self.raft.place_for(to), None)
         } else {
             self.snapshot_position(&core.map)
         };
-        core.retention.retain_for_follower(self.group, to, place.0.index);
-        let stream = core.snapshot_of(self, place);
+        core.retention.retain_for_follower(self.group, to, position.0.index);
+        let stream = core.snapshot_of(self, position);
         let (transfer, term) = (core.next_id(), self.raft.term());
         let timeout = core.config.election_timeout;
         core.snapshots.outgoing.start(now, (self.group, to), transfer, term, stream, timeout);
@@ -93,8 +93,8 @@ impl Replica {
         core.snapshots
             .outgoing
             .end_other_terms(self.group, self.is_trusted_leader().then_some(term));
-        if let Some(receiving) = self.download.receiver.take_if(|it| it.sender.term != term) {
-            receiving.discard(&mut core.garbage);
+        if let Some(receiver) = self.download.receiver.take_if(|it| it.sender.term != term) {
+            receiver.discard(&mut core.garbage);
         }
     }
 
@@ -106,7 +106,7 @@ impl Replica {
         chunk: &Chunk<'_>,
         now: Time,
     ) {
-        let sender = Sender { node: from, term, transfer: chunk.transfer };
+        let sender = TransferId { node: from, term, transfer: chunk.transfer };
         let current = term == self.raft.term();
         self.raft.snapshot_offered(chunk.index, chunk.term, &mut self.output);
         let wanted = self.wants_snapshot(chunk.index);
@@ -116,21 +116,21 @@ impl Replica {
         if !current || !wanted || self.is_stale_transfer(sender) {
             return self.send_snapshot_ack(core, sender, 0, true);
         }
-        let begins = self.download.receiver.as_ref().is_none_or(|it| it.sender != sender);
-        if begins && chunk.offset > 0 {
+        let is_new_transfer = self.download.receiver.as_ref().is_none_or(|it| it.sender != sender);
+        if is_new_transfer && chunk.offset > 0 {
             // The earlier chunks were lost, here or in transit.
             return self.send_snapshot_ack(core, sender, 0, false);
-        } else if begins {
+        } else if is_new_transfer {
             self.abort_receiving(core);
         }
         self.make_room_for_received(core, now);
         let covers = (chunk.index, chunk.term);
         let new_receiver = || Box::new(SnapshotReceiver::new(sender, covers));
-        let receiving = self.download.receiver.get_or_insert_with(new_receiver);
+        let receiver = self.download.receiver.get_or_insert_with(new_receiver);
         let others = core.usage.incoming_snapshot - self.last_usage.incoming_snapshot
             + core.other_cores_received_bytes();
         let bytes_max = core.config.memory_max.saturating_add(RECEIVE_SLACK_BYTES);
-        match receiving.accept_chunk(chunk, bytes_max.saturating_sub(others)) {
+        match receiver.accept_chunk(chunk, bytes_max.saturating_sub(others)) {
             ChunkResult::Queued if core.snapshots.restore_queue.contains(&self.group) => {}
             ChunkResult::Queued => core.snapshots.restore_queue.push_back(self.group),
             ChunkResult::OutOfOrder(next_offset) => {
@@ -147,8 +147,9 @@ impl Replica {
     /// disk still has them, and the replica is quarantined until the new state is installed.
     fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
         let received = core.usage.incoming_snapshot + core.other_cores_received_bytes();
-        let is_tight = core.node_usage() + received > core.footprint_max().max(DISCARD_BYTES_MIN);
-        if is_tight
+        let exceeds_limit =
+            core.node_usage() + received > core.footprint_max().max(DISCARD_BYTES_MIN);
+        if exceeds_limit
             && self.machine.key_count() > 0
             && !self.is_leader()
             && !self.machine.is_suspended()
@@ -162,11 +163,11 @@ impl Replica {
 
     /// Restores the next queued snapshot chunk, if any. Returns its length, and whether another chunk is queued.
     fn restore_chunk(&mut self, core: &mut Core) -> Option<(usize, bool)> {
-        let receiving = self.download.receiver.as_mut()?;
-        let bytes = receiving.restore_chunk()?;
-        let (sender, restored) = (receiving.sender, receiving.restored_bytes);
-        let more = !receiving.queued_chunks.is_empty();
-        if more || !receiving.has_last_chunk {
+        let receiver = self.download.receiver.as_mut()?;
+        let bytes = receiver.restore_chunk()?;
+        let (sender, restored) = (receiver.sender, receiver.restored_bytes);
+        let more = !receiver.queued_chunks.is_empty();
+        if more || !receiver.has_last_chunk {
             self.send_snapshot_ack(core, sender, restored, false);
         } else if !self.verify_and_queue(core) {
             self.abort_receiving(core);
@@ -176,8 +177,8 @@ impl Replica {
     }
 
     pub(crate) fn abort_receiving(&mut self, core: &mut Core) {
-        if let Some(receiving) = self.download.receiver.take() {
-            receiving.discard(&mut core.garbage);
+        if let Some(receiver) = self.download.receiver.take() {
+            receiver.discard(&mut core.garbage);
         }
     }
 
@@ -190,14 +191,14 @@ impl Replica {
         bytes: u64,
         installed: bool,
     ) {
-        let ended = |Sender { node, transfer: its, .. }| (node, its) == (from, transfer);
-        if let Some(ended) = self.download.receiver.take_if(|receiving| ended(receiving.sender)) {
+        let ended = |TransferId { node, transfer: id, .. }| (node, id) == (from, transfer);
+        if let Some(ended) = self.download.receiver.take_if(|receiver| ended(receiver.sender)) {
             self.send_snapshot_ack(core, ended.sender, bytes, !installed);
         }
     }
 
     /// Whether `sender` has begun a later transfer since this one.
-    fn is_stale_transfer(&self, sender: Sender) -> bool {
+    fn is_stale_transfer(&self, sender: TransferId) -> bool {
         let Some(newest) = self.download.receiver.as_ref().map(|it| it.sender) else {
             return false;
         };
@@ -207,17 +208,17 @@ impl Replica {
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
     fn verify_and_queue(&mut self, core: &mut Core) -> bool {
-        let Some(receiving) = &mut self.download.receiver else { return false };
-        let Sender { node: from, transfer, .. } = receiving.sender;
-        let (group, bytes) = (self.group, receiving.restored_bytes);
-        match std::mem::take(&mut receiving.loader).finish() {
+        let Some(receiver) = &mut self.download.receiver else { return false };
+        let TransferId { node: from, transfer, .. } = receiver.sender;
+        let (group, bytes) = (self.group, receiver.restored_bytes);
+        match std::mem::take(&mut receiver.loader).finish() {
             Ok(loaded)
                 if loaded.group == group
-                    && (loaded.meta.index, loaded.meta.term) == receiving.last_entry =>
+                    && (loaded.meta.index, loaded.meta.term) == receiver.last_entry =>
             {
                 let (machine, lane_positions) = (loaded.machine, loaded.lane_positions);
-                receiving.state_bytes = machine.bytes();
-                let install = Install { from, transfer, bytes, machine, lane_positions };
+                receiver.state_bytes = machine.bytes();
+                let install = PendingInstall { from, transfer, bytes, machine, lane_positions };
                 core.snapshots.queue_install(group, loaded.meta, install);
                 true
             }
@@ -233,7 +234,7 @@ impl Replica {
         }
     }
 
-    fn send_snapshot_ack(&self, core: &mut Core, to: Sender, next_offset: u64, failed: bool) {
+    fn send_snapshot_ack(&self, core: &mut Core, to: TransferId, next_offset: u64, failed: bool) {
         let ack = PeerBody::SnapshotAck { transfer: to.transfer, next_offset, failed };
         core.peers.send_body(to.node, self.group, self.raft.term(), &ack);
     }

@@ -12,7 +12,7 @@ const SMALL_LAG_ENTRIES: u64 = 64;
 
 /// Tracks the log entries that a restarted replica must apply to catch up. The default value has none.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CatchingUp {
+pub(crate) struct CatchUpProgress {
     /// The last entries of the replica's snapshot and of its log at the start.
     snapshot_index: Index,
     logged_index: Index,
@@ -35,7 +35,7 @@ pub struct ReplayProgress {
     pub blocks_commands: bool,
 }
 
-impl CatchingUp {
+impl CatchUpProgress {
     pub(crate) fn at_start(raft: &Raft) -> Self {
         let (snapshot_index, logged_index) = (raft.applied_index(), raft.last_index());
         Self { snapshot_index, logged_index, target_index: Index::ZERO, awaits_target: true }

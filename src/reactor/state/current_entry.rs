@@ -67,14 +67,14 @@ impl CurrentEntry {
         self.with_operation(|operation| operation.describe())
     }
 
-    fn with_operation<T>(&self, look: impl FnOnce(Operation<'_>) -> T) -> Option<T> {
+    fn with_operation<T>(&self, inspect: impl FnOnce(Operation<'_>) -> T) -> Option<T> {
         let (mut rest, mut position) = (&self.payload[..], self.position? as usize);
         while let Some(frame) = frame::scan_trusted(rest) {
             if frame.kind == FrameKind::Write
                 && let Ok(Request::Write(batch)) = parse_request(&frame)
             {
                 if let Some(operation) = batch.operations().nth(position) {
-                    return Some(look(convert::command_of(&operation)?.operation));
+                    return Some(inspect(convert::command_of(&operation)?.operation));
                 }
                 position -= batch.len();
             }
@@ -182,10 +182,10 @@ mod tests {
             ("STAGE PUT", None),
             ("CROSS RUN", Some(7)),
         ];
-        for (position, (words, transaction)) in (0..).zip(expected) {
+        for (position, (description, transaction)) in (0..).zip(expected) {
             let _entered = ApplyGuard::new(ID, &payload, Some(position));
             let current = CurrentEntry::take().expect("it was entered");
-            assert_eq!(current.describe().as_deref(), Some(words));
+            assert_eq!(current.describe().as_deref(), Some(description));
             assert_eq!(current.command(), Some(CommandId { entry: ID, position, transaction }));
         }
     }

@@ -9,7 +9,7 @@
 //!  any replica ──────────────────▶ the other cores of its node ◀─────────────┘
 //! ```
 //!
-//! In a large cluster the hosts of group 0 relay this between unconnected nodes (`peers::strangers`).
+//! In a large cluster the hosts of group 0 relay this between unconnected nodes (`peers::partial_mesh`).
 //!
 //! Only committed configurations are announced, and the newer of two announcements counts: for the members the one with
 //! the later commit, for the leader the one with the later term. So announcements may come late, twice and in any
@@ -26,7 +26,7 @@ use sunstar_base::{GroupId, Index, NodeId, Term};
 use sunstar_placement::ShardMap;
 
 use crate::convert::map::first_configuration;
-use crate::messages::whereabouts::GroupLocation;
+use crate::messages::location::GroupLocation;
 
 /// The members and the leader of every group, as far as this core knows them.
 #[derive(Debug)]
@@ -59,14 +59,15 @@ impl GroupDirectory {
     }
 
     /// Merges an announcement into the directory. Returns whether it changed a known group.
-    pub(crate) fn update(&mut self, group: GroupId, told: &GroupLocation) -> bool {
+    pub(crate) fn update(&mut self, group: GroupId, location: &GroupLocation) -> bool {
         let Some(known) = self.groups.get_mut(&group) else { return false };
-        let (moved, elected) = (told.committed > known.committed, told.term > known.term);
+        let (moved, elected) = (location.committed > known.committed, location.term > known.term);
         if moved {
-            (known.committed, known.configuration) = (told.committed, told.configuration.clone());
+            (known.committed, known.configuration) =
+                (location.committed, location.configuration.clone());
         }
         if elected {
-            (known.term, known.leader) = (told.term, told.leader);
+            (known.term, known.leader) = (location.term, location.leader);
         }
         self.revision += u64::from(moved || elected);
         moved || elected
@@ -81,10 +82,10 @@ impl GroupDirectory {
         self.groups.get(&group)
     }
 
-    /// Whether a committed configuration at or after `place` (term and index) excludes `node` from `group`. This
-    /// overrides the possibly uncommitted configuration at `place` in the replica's own log.
-    pub(crate) fn excludes(&self, group: GroupId, node: NodeId, place: (Term, Index)) -> bool {
-        let known = self.groups.get(&group).filter(|known| known.committed >= place);
+    /// Whether a committed configuration at or after `position` (term and index) excludes `node` from `group`. This
+    /// overrides the possibly uncommitted configuration at `position` in the replica's own log.
+    pub(crate) fn excludes(&self, group: GroupId, node: NodeId, position: (Term, Index)) -> bool {
+        let known = self.groups.get(&group).filter(|known| known.committed >= position);
         known.is_some_and(|known| !known.configuration.is_member(node))
     }
 }

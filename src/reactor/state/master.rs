@@ -15,7 +15,7 @@ pub(crate) struct MasterState {
     /// The shard master as of `machine.applied()`. The state machine stores an encoded copy as its metadata.
     pub master: Option<Box<Master>>,
     /// The results of the requests to the shard master that were applied in this event-loop turn.
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<MasterDecision>,
     /// Whether bootstrap requested concentrating the slots in few groups, and no entry has tried that yet. Not
     /// replicated state: only leaders act on it, and snapshots omit it.
     pub should_pack: bool,
@@ -145,7 +145,7 @@ impl MasterState {
         if result.as_ref().is_ok_and(Option::is_some) {
             self.store_in_machine(machine);
         }
-        self.decisions.push(Decision { term, index, result });
+        self.decisions.push(MasterDecision { term, index, result });
     }
 
     fn store_in_machine(&self, machine: &mut Machine) {
@@ -164,7 +164,7 @@ fn exceeds_node_limit(master: &Master, command: &Command, version: ClusterVersio
 
 /// The result of applying a request to the shard master.
 #[derive(Debug)]
-pub(crate) struct Decision {
+pub(crate) struct MasterDecision {
     pub(crate) term: Term,
     pub(crate) index: Index,
     /// The new map epoch or user table version; `None` if the request changed nothing.
@@ -176,11 +176,11 @@ pub(crate) struct Decision {
 /// # Errors
 /// If this program cannot decode the stored bytes.
 pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
-    let annex = machine.host_metadata();
-    if machine.group() != META || annex.is_empty() {
+    let metadata = machine.host_metadata();
+    if machine.group() != META || metadata.is_empty() {
         return Ok(None);
     }
-    Ok(Some(Box::new(decode_master(annex)?)))
+    Ok(Some(Box::new(decode_master(metadata)?)))
 }
 
 /// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.

@@ -9,8 +9,8 @@ pub(crate) struct Membership {
     pub presence: Presence,
     /// The inputs from which `presence` was last decided.
     pub last_inputs: Option<PresenceInputs>,
-    /// What the replica last announced of its group: the configuration's index, the leader's term,
-    /// and the term of the last committed entry.
+    /// The replica's last announcement of its group: the configuration's index, the leader's term, and the term of the
+    /// last committed entry.
     pub last_announced: (Index, Term, Term),
     /// When all nodes were last queried for the group's members and leader.
     pub queried_at: Time,
@@ -45,8 +45,7 @@ pub(crate) enum Presence {
     Hosted,
     /// The replica is here but not a member of its group. It is retired unless it becomes a member.
     Leaving {
-        /// When a leader last wrote to the replica: one that is being brought up to date is not
-        /// about to leave.
+        /// When a leader last contacted the replica. A replica that is still being caught up must not be retired.
         last_contact_at: Time,
     },
     /// The replica has left. Its retirement is being logged, and its snapshot files removed.

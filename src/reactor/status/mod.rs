@@ -69,8 +69,8 @@ pub struct CoreStatus {
     pub under_way_bytes: u64,
     /// The limit of `under_way_bytes`; past it clients are told that this node is overloaded.
     pub under_way_max: u64,
-    /// The most bytes of state that snapshots being written or sent may hold. What is overwritten
-    /// of it meanwhile is in memory twice.
+    /// The most bytes of state that snapshots being written or sent may hold. Data that is overwritten meanwhile is in
+    /// memory twice.
     pub snapshots_frozen_bytes: u64,
     /// The approximate bytes held only by the copy-on-write images of snapshots, slot moves and backups.
     pub images_bytes: u64,
@@ -212,9 +212,9 @@ pub struct ReplicaView {
     /// The epoch of the shard map that the group has begun.
     pub epoch: u64,
     /// The number of slots that are migrating into the group and are not served by it yet.
-    pub arriving: usize,
+    pub arriving_slots: usize,
     /// The number of slots that are migrating out of the group and are not deleted from it yet.
-    pub leaving: usize,
+    pub leaving_slots: usize,
     /// The latest epoch whose membership change the group has completed.
     pub members_epoch: u64,
     /// The incrementally maintained hash of keys, values and sessions at `applied_index`; 0 for a secondary lane.
@@ -263,11 +263,11 @@ mod tests {
         let (group, leader) = (GroupId(1), Some(NodeId(1)));
         let awaits = vec![NodeId(2), NodeId(3)];
         let blank = GroupStatus { group, doubt: Some("everything"), awaits, ..Default::default() };
-        let said = blank.unready_reason().expect("it waits");
-        assert!(said.contains("group g1 waits for n2, n3"), "{said}");
+        let reason = blank.unready_reason().expect("it waits");
+        assert!(reason.contains("group g1 waits for n2, n3"), "{reason}");
         let led = GroupStatus { leader, ..blank.clone() };
         assert_eq!(led.unready_reason(), None, "who leads is known: clients are sent there");
-        let heard = GroupStatus { awaits: Vec::new(), ..blank };
-        assert_eq!(heard.unready_reason().as_deref(), Some("group g1 has no leader"));
+        let answered = GroupStatus { awaits: Vec::new(), ..blank };
+        assert_eq!(answered.unready_reason().as_deref(), Some("group g1 has no leader"));
     }
 }

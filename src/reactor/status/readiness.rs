@@ -27,20 +27,21 @@ pub fn needed_replicas<'a>(
     let reaches_keys = owners.iter().filter_map(|&group| map.group(group)).any(|info| {
         2 * info.members.iter().filter(|&&node| is_up(node)).count() > info.members.len()
     });
-    // On a spare node that is cut off, only its idle replicas reveal the partition, so they must count.
+    // If no slot-owning group is reachable, keep all replicas: on a spare node only idle ones reveal a partition.
     if !reaches_keys {
         return replicas;
     }
-    let rests = |it: &&&GroupStatus| is_owner(it.group) && it.epoch >= map.epoch && it.leaving == 0;
-    let arrived: u32 = replicas.iter().filter(rests).map(|it| it.slots).sum();
-    // Without a leader a restarted replica stays at its snapshot, whose slots may have left long ago.
-    let is_giving = |it: &&&GroupStatus| {
+    let is_settled =
+        |it: &&&GroupStatus| is_owner(it.group) && it.epoch >= map.epoch && it.leaving == 0;
+    let arrived: u32 = replicas.iter().filter(is_settled).map(|it| it.slots).sum();
+    // A restarted replica without a leader is stuck at its snapshot, and may list slots that moved away long ago.
+    let is_source = |it: &&&GroupStatus| {
         arrived < SLOT_COUNT.into() && it.catching_up == 0 && (it.slots > 0 || it.leaving > 0)
     };
-    let givers: Vec<GroupId> = replicas.iter().filter(is_giving).map(|it| it.group).collect();
+    let sources: Vec<GroupId> = replicas.iter().filter(is_source).map(|it| it.group).collect();
     replicas.retain(|it| {
         let group = it.group.base();
-        it.leader.is_some() || group == META || is_owner(group) || givers.contains(&group)
+        it.leader.is_some() || group == META || is_owner(group) || sources.contains(&group)
     });
     replicas
 }

@@ -43,8 +43,8 @@ impl Replica {
             sessions: self.machine.session_count() as u64,
             recovering: self.slots.is_fenced() || self.shard_master.is_recovered(),
             quarantined: self.is_quarantined(),
-            stalled: self.is_stalled(),
-            heal_attempts: self.divergence.healing.attempts(),
+            stalled: self.is_memory_stalled(),
+            heal_attempts: self.divergence.repair_backoff.attempts(),
             agreed_index: self.divergence.hashes.agreed_index(),
             difference: mismatch.map(HashMismatchStatus::from_mismatch),
             epoch: self.slots.epoch(),
@@ -70,8 +70,8 @@ impl Replica {
             unapplied: self.unapplied_count(),
             epoch: self.slots.epoch(),
             members_epoch: self.slots.members_epoch(),
-            arriving: self.slots.arriving_slots().len(),
-            leaving: self.slots.leaving_slots().len(),
+            arriving_slots: self.slots.arriving_slots().len(),
+            leaving_slots: self.slots.leaving_slots().len(),
             state_hash: if self.lanes.is_stateless() { 0 } else { self.machine.state_hash() },
         }
     }

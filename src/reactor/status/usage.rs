@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, Slot};
 use sunstar_kv::Machine;
 
 use crate::host::Host;
-use crate::state::clients::heat::KEY_PREFIX_BYTES_MAX;
+use crate::state::clients::hot_spots::KEY_PREFIX_BYTES_MAX;
 
 /// How many of the largest slots are searched for large keys, and how many keys of each at a time.
 /// A large key makes its slot large.
@@ -64,14 +64,14 @@ pub(crate) struct UsageTracker {
     largest_keys: Vec<KeyUsage>,
     /// The sizes of each group's non-empty slots when last measured, for use while a long command suspends its state.
     sizes: VecMap<GroupId, Vec<(Slot, u64)>>,
-    /// The groups that were suspended at the last measurement. Includes followers, which may lead at the next one.
+    /// The groups that a long command kept from being measured. Includes followers, which may lead by the next report.
     unmeasured_groups: Vec<GroupId>,
 }
 
 impl UsageTracker {
     /// Measures the core's usage, and resets the command counters.
     pub(crate) fn measure(&mut self, host: &mut Host) -> CoreUsage {
-        let answers = &mut host.core.outbox.answers;
+        let answers = &mut host.core.outbox.executor;
         let (writes, reads) = (take(&mut answers.write_hotspots), take(&mut answers.read_hotspots));
         let host = &*host;
         let mut groups = Vec::new();

@@ -34,8 +34,8 @@ use crate::host::Host;
 use crate::leadership::Handovers;
 use crate::planted::{PlantedBug, is_planted};
 
-/// Handles a segment that could not be made. If it was to be the only spare, the groups led here
-/// hand over at once, so that clients wait for the successor instead of being refused.
+/// Handles a segment that could not be created. If no spare is left, local leaders transfer leadership at once, so that
+/// clients wait for the successor instead of being refused.
 pub(crate) fn segment_failed(
     host: &mut Host,
     handovers: &mut Handovers,

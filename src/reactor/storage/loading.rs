@@ -1,4 +1,4 @@
-//! Reads the payloads that recovery has left on the disk (`recovery::outline`), just before they are applied.
+//! Reads the payloads that recovery has left on the disk (`recovery::summaries`), just before they are applied.
 //!
 //! The groups of a core share its log. So one read serves them all, and it begins where the group that is furthest
 //! behind goes on. The log is then read about once, however many groups it has.
@@ -29,12 +29,12 @@ pub(super) fn begin_loading(host: &mut Host) -> Option<ReadSpan> {
     let wanted =
         core.retention.unloaded_replicas.iter().filter_map(|&i| replicas[i].next_to_load(core));
     let (wanted, bytes_max): (Vec<_>, _) = (wanted.collect(), read_ahead_bytes(core) / READS_AHEAD);
-    let stretch = core.persistence.log_mut().begin_shared_read(&wanted, bytes_max)?;
+    let span = core.persistence.log_mut().begin_shared_read(&wanted, bytes_max)?;
     core.retention.is_loading = true;
-    Some(stretch)
+    Some(span)
 }
 
-/// Gives each group the entries that a read has found.
+/// Passes the entries that were read back from disk to their groups' Raft instances.
 pub(super) fn deliver_loaded(host: &mut Host, records: Vec<(GroupId, EntryRecord)>) {
     host.core.retention.is_loading = false;
     let mut by_group = VecMap::<GroupId, Vec<_>>::new();
@@ -49,7 +49,7 @@ pub(super) fn deliver_loaded(host: &mut Host, records: Vec<(GroupId, EntryRecord
 }
 
 impl Replica {
-    /// The next entry to load, if it is committed and the state is near enough to it.
+    /// Returns the next entry to load from disk, if it is committed and within the read-ahead limit.
     pub(super) fn next_to_load(&self, core: &Core) -> Option<(GroupId, Index)> {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
         // Read ahead of the merge's position, since unmerged entries stay in memory. A quarantined replica merges

@@ -15,13 +15,13 @@
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_raft as raft;
 
-use super::laggards::is_snapshot_cheaper;
+use super::lagging_followers::is_snapshot_cheaper;
 use super::loading::{begin_loading, deliver_loaded};
 use super::rewriting::handle_rewrite_read;
 use crate::convert;
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::state::storage::old_entries::Request;
+use crate::state::storage::old_entries::ReadPurpose;
 
 /// The most reads of the log in flight at once: each holds its bytes in memory.
 const READS_IN_FLIGHT_MAX: usize = 4;
@@ -35,32 +35,34 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
     if host.core.retention.load_error.is_some() {
         effects.log_unreadable = host.core.retention.load_error.take();
     }
-    if let Some(stretch) = begin_loading(host) {
-        let read = host.core.retention.old_entries.begin(Request::UnloadedPayloads, stretch);
+    if let Some(span) = begin_loading(host) {
+        let read = host.core.retention.old_entries.begin(ReadPurpose::UnloadedPayloads, span);
         effects.log_reads.push(read);
     }
     while host.core.retention.old_entries.in_flight.len() < READS_IN_FLIGHT_MAX
         && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()
     {
-        let stretch = match wanted {
-            Request::Entries { group, from, .. } if is_snapshot_cheaper(host, group, from) => None,
-            Request::Entries { group, from, .. } => {
+        let span = match wanted {
+            ReadPurpose::Entries { group, from, .. } if is_snapshot_cheaper(host, group, from) => {
+                None
+            }
+            ReadPurpose::Entries { group, from, .. } => {
                 host.core.persistence.log_mut().begin_read(group, from, READ_BYTES_MAX)
             }
-            Request::SegmentRewrite(from) => {
+            ReadPurpose::SegmentRewrite(from) => {
                 host.core.persistence.log_mut().begin_rewrite(from, READ_BYTES_MAX)
             }
-            Request::UnloadedPayloads => unreachable!("loading begins its own reads"),
+            ReadPurpose::UnloadedPayloads => unreachable!("loading begins its own reads"),
         };
-        match (stretch, wanted) {
-            (Some(stretch), _) => {
-                effects.log_reads.push(host.core.retention.old_entries.begin(wanted, stretch));
+        match (span, wanted) {
+            (Some(span), _) => {
+                effects.log_reads.push(host.core.retention.old_entries.begin(wanted, span));
             }
             // The entry is being rewritten to the head of the log, so retry the read after that write completes.
             (None, _) if is_unloaded(host, wanted) => {
                 return host.core.retention.old_entries.enqueue(wanted);
             }
-            (None, Request::Entries { group, from, to }) => {
+            (None, ReadPurpose::Entries { group, from, to }) => {
                 deliver_entries(host, now, group, to, from, Vec::new());
             }
             (None, _) => handle_rewrite_read(&mut host.core, None),
@@ -69,9 +71,9 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
 }
 
 /// Whether a log read is for entries that are neither in memory nor applied, so that no snapshot can replace them.
-fn is_unloaded(host: &Host, wanted: Request) -> bool {
-    let Request::Entries { group, from, .. } = wanted else {
-        return matches!(wanted, Request::UnloadedPayloads);
+fn is_unloaded(host: &Host, wanted: ReadPurpose) -> bool {
+    let ReadPurpose::Entries { group, from, .. } = wanted else {
+        return matches!(wanted, ReadPurpose::UnloadedPayloads);
     };
     let unloaded = host.index_of(group).and_then(|i| host.replicas[i].raft.unloaded());
     unloaded.is_some_and(|it| it.contains(&from))
@@ -79,16 +81,16 @@ fn is_unloaded(host: &Host, wanted: Request) -> bool {
 
 /// Passes the entries of a finished log read to its requester.
 pub(crate) fn handle_log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
-    let (wanted, stretch) = host.core.retention.old_entries.end(read);
-    host.core.persistence.log_mut().end_read(&stretch);
-    let found = stretch.decode(bytes);
+    let (wanted, span) = host.core.retention.old_entries.end(read);
+    host.core.persistence.log_mut().end_read(&span);
+    let found = span.decode(bytes);
     match wanted {
         _ if found.is_err() && is_unloaded(host, wanted) => {
             host.core.retention.load_error = found.err();
         }
-        Request::UnloadedPayloads => deliver_loaded(host, found.unwrap_or_default()),
-        Request::SegmentRewrite(_) => handle_rewrite_read(&mut host.core, Some((&stretch, found))),
-        Request::Entries { group, from, to } => {
+        ReadPurpose::UnloadedPayloads => deliver_loaded(host, found.unwrap_or_default()),
+        ReadPurpose::SegmentRewrite(_) => handle_rewrite_read(&mut host.core, Some((&span, found))),
+        ReadPurpose::Entries { group, from, to } => {
             let records = found.unwrap_or_else(|error| {
                 tracing::warn!(%group, follower = %to, %error, "entries read back are damaged");
                 Vec::new()

@@ -22,19 +22,19 @@
 use sunstar_base::{GroupId, Time};
 use sunstar_wal::{BatchNumber, EntryRecord, LogError, PinningGroup, ReadSpan, SegmentId};
 
-use super::laggards::update_lagging_followers;
-use super::length::{is_log_too_long, segment_budget};
+use super::lagging_followers::update_lagging_followers;
 use super::replay::snapshot_for_replay;
+use super::size_limit::{is_log_too_long, segment_budget};
 use super::skipped::snapshot_past_skipped;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::memory::shrinking::snapshot_shrunk_state;
-use crate::merging::outlet::{may_skip_log_to, request_state_snapshot};
+use crate::merging::lane_sender::{may_skip_log_to, request_state_snapshot};
 use crate::merging::turn::snapshot_for_lanes;
-use crate::state::snapshots::pace::SnapshotThrottle;
+use crate::state::snapshots::throttle::SnapshotThrottle;
 use crate::state::storage::SegmentRewrite;
-use crate::state::storage::old_entries::Request;
+use crate::state::storage::old_entries::ReadPurpose;
 
 /// A segment is freed by copying its entries only if at most 1/N of it is live, which bounds the overhead.
 const REWRITE_THRESHOLD_DIVISOR: u64 = 8;
@@ -110,7 +110,7 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
         if !host.replicas[i].machine.is_suspended() {
             host.core.start_compaction(&mut host.replicas[i], effects);
             let (_, logged_bytes, _) = host.core.persistence.totals();
-            host.core.snapshots.slow_down(SnapshotThrottle { started_at: now, logged_bytes });
+            host.core.snapshots.set_throttle(SnapshotThrottle { started_at: now, logged_bytes });
         }
     } else if holders.iter().any(|holder| awaits_state_snapshot(host, now, holder.group)) {
         // A secondary lane holds the segment, so wait for the snapshot of its group's state.
@@ -123,10 +123,10 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
 fn is_replay_awaited(host: &Host, group: GroupId) -> bool {
     host.index_of(group).is_some_and(|i| {
         let (replica, retention) = (&host.replicas[i], &host.core.retention);
-        let goes_on = retention.is_loading
+        let is_replaying = retention.is_loading
             || replica.has_more_to_apply()
             || replica.next_to_load(&host.core).is_some();
-        replica.raft.unloaded().is_some() && (goes_on || retention.has_disk_room)
+        replica.raft.unloaded().is_some() && (is_replaying || retention.has_disk_space)
     })
 }
 
@@ -167,17 +167,17 @@ fn continue_rewriting(host: &mut Host) {
     let low = host.core.persistence.is_reserve_low();
     let log = host.core.persistence.log();
     let (oldest, busy) = (log.oldest_segment(), log.has_staged_copies());
-    let Some(rewriting) = &mut host.core.retention.segment_rewrite else { return };
-    let found = std::mem::take(&mut rewriting.entries);
-    if low || oldest != Some(rewriting.segment) {
+    let Some(rewrite) = &mut host.core.retention.segment_rewrite else { return };
+    let found = std::mem::take(&mut rewrite.entries);
+    if low || oldest != Some(rewrite.segment) {
         host.core.retention.segment_rewrite = None;
     } else if !found.is_empty() {
         for (group, record) in found {
             copy_entry(host, group, record);
         }
-    } else if !rewriting.is_reading && !busy {
-        rewriting.is_reading = true;
-        host.core.retention.old_entries.enqueue(Request::SegmentRewrite(rewriting.next_batch));
+    } else if !rewrite.is_reading && !busy {
+        rewrite.is_reading = true;
+        host.core.retention.old_entries.enqueue(ReadPurpose::SegmentRewrite(rewrite.next_batch));
     }
 }
 
@@ -195,15 +195,15 @@ pub(super) fn handle_rewrite_read(
     core: &mut Core,
     read: Option<(&ReadSpan, Result<GroupEntries, LogError>)>,
 ) {
-    let Some(rewriting) = &mut core.retention.segment_rewrite else { return };
-    rewriting.is_reading = false;
+    let Some(rewrite) = &mut core.retention.segment_rewrite else { return };
+    rewrite.is_reading = false;
     match read {
-        Some((stretch, Ok(found))) if stretch.segment == rewriting.segment => {
-            rewriting.next_batch = stretch.last_batch().next();
-            rewriting.entries = found;
+        Some((span, Ok(found))) if span.segment == rewrite.segment => {
+            rewrite.next_batch = span.last_batch().next();
+            rewrite.entries = found;
         }
-        Some((stretch, Err(error))) => {
-            let segment = stretch.segment;
+        Some((span, Err(error))) => {
+            let segment = span.segment;
             tracing::warn!(%segment, %error, "a segment cannot be written again: it is damaged");
             core.retention.unreadable_segment = Some(segment);
             core.retention.segment_rewrite = None;

@@ -12,12 +12,12 @@ use crate::state::skipping::CommandId;
 /// Begins a snapshot of each state that has passed a skipped command, and withholds the command's
 /// entry once that is durable.
 pub(super) fn snapshot_past_skipped(host: &mut Host, now: Time, effects: &mut Effects) {
-    if host.core.outbox.answers.skips.awaiting_snapshot.is_empty() {
+    if host.core.outbox.executor.skips.awaiting_snapshot.is_empty() {
         return;
     }
-    let mut uncovered = std::mem::take(&mut host.core.outbox.answers.skips.awaiting_snapshot);
+    let mut uncovered = std::mem::take(&mut host.core.outbox.executor.skips.awaiting_snapshot);
     uncovered.retain(|&id| !maybe_withhold_entry(host, now, id, effects));
-    host.core.outbox.answers.skips.awaiting_snapshot = uncovered;
+    host.core.outbox.executor.skips.awaiting_snapshot = uncovered;
 }
 
 /// Withholds the entry of the skipped command `id` from followers if a snapshot covers it, and otherwise starts that

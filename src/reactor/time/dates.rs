@@ -15,7 +15,7 @@ use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
 
-/// How far a date may be off before the log corrects it. Clocks that NTP sets are never this far
+/// The error in a group's calendar time above which a correction is logged. Clocks that NTP sets are never this far
 /// apart, and messages seldom take this long.
 const DATE_ERROR_MAX: Micros = Micros::from_millis(50);
 
@@ -53,14 +53,14 @@ impl ClockTimers {
             }
             let log_time = host.log_time(i, now);
             let replica = &host.replicas[i];
-            let present = replica.machine.wall_clock_offset();
+            let current = replica.machine.wall_clock_offset();
             let Some(ahead) =
-                date_offset(&host.core, replica.raft.configuration(), log_time, present, now)
+                date_offset(&host.core, replica.raft.configuration(), log_time, current, now)
             else {
                 self.date_check_at = Some(now + RECHECK_DELAY);
                 continue;
             };
-            if ahead.abs_diff(present) > DATE_ERROR_MAX.0 {
+            if ahead.abs_diff(current) > DATE_ERROR_MAX.0 {
                 tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
                 // Ignore a failed proposal, because the next check retries it.
                 self.date_check_at = Some(now + RECHECK_DELAY);
@@ -70,21 +70,22 @@ impl ClockTimers {
     }
 }
 
-/// Returns the offset from log time to the voters' wall clocks, keeping the current offset `present` if their clocks
+/// Returns the offset from log time to the voters' wall clocks, keeping the current offset `current` if their clocks
 /// allow it. `None` while a voter that is up has not reported its clock.
 fn date_offset(
     core: &Core,
     members: &Configuration,
     log_time: WallTime,
-    present: i64,
+    current: i64,
     now: Time,
 ) -> Option<i64> {
-    let is_there = |node: &&NodeId| core.is_reachable(**node);
-    let walls = members.voters.iter().filter(is_there).map(|&node| core.wall_clock_of(node, now));
+    let is_reachable = |node: &&NodeId| core.is_reachable(**node);
+    let walls =
+        members.voters.iter().filter(is_reachable).map(|&node| core.wall_clock_of(node, now));
     let mut ahead = walls
         .map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()))
         .collect::<Option<Vec<i64>>>()?;
     ahead.sort_unstable();
     let last = ahead.len().checked_sub(1)?;
-    Some(present.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
+    Some(current.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
 }

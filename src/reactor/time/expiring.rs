@@ -34,7 +34,7 @@ const EXPIRY_RETRY_DELAY: Micros = Micros::from_millis(20);
 pub(crate) fn pause_key_removal(host: &mut Host, now: Time, until: Time) {
     for replica in &mut host.replicas {
         let data_bytes =
-            replica.time.data_floor(now).unwrap_or_else(|| replica.machine.data_size().bytes);
+            replica.time.eviction_floor(now).unwrap_or_else(|| replica.machine.data_size().bytes);
         replica.time.client_pause = ClientPause { until, data_bytes };
     }
 }
@@ -72,7 +72,7 @@ impl ClockTimers {
 impl Replica {
     /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
-        if !self.is_trusted_leader() || !self.slots.has_begun() {
+        if !self.is_trusted_leader() || !self.slots.has_first_epoch() {
             (self.time.expirer.proposed_index, self.time.expirer.is_awaited) = (Index::ZERO, false);
             return None;
         }
@@ -93,7 +93,7 @@ impl Replica {
     }
 
     fn defers_key_expiry(&self, now: Time) -> bool {
-        self.time.data_floor(now).is_some() && self.machine.rules().passes_time_alone()
+        self.time.eviction_floor(now).is_some() && self.machine.rules().passes_time_alone()
     }
 
     /// Proposes an entry without commands.

@@ -5,7 +5,7 @@
 
 mod dates;
 pub(crate) mod expiring;
-pub(crate) mod stamps;
+pub(crate) mod wall_clock;
 
 use sunstar_base::Time;
 

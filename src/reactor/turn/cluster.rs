@@ -9,8 +9,8 @@ use crate::convert::map::decode_map;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::master::map::{send_map_epoch, send_map_to_cores};
+use crate::members::locations::{announce_all_locations, query_new_groups};
 use crate::members::presence::bootstrap_groups;
-use crate::members::whereabouts::{announce_all_locations, query_new_groups};
 
 impl Reactor {
     /// Notifies all subsystems that the failure detector has reached a node. `first`: no earlier incarnation is known.
@@ -41,7 +41,7 @@ impl Reactor {
     pub(super) fn node_down(&mut self, now: Time, node: NodeId) {
         self.host.core.peers.mark_down(node);
         self.users.handle_node_down(&self.host.core, node);
-        self.administration.handle_node_down(&mut self.host.core, node);
+        self.admin.handle_node_down(&mut self.host.core, node);
         self.movement.resend_progress_to(&mut self.host, node);
         self.node_changed(now, node);
     }
@@ -61,7 +61,7 @@ impl Reactor {
         let input = self.host.core.peers.liveness(node);
         for i in 0..self.host.replicas.len() {
             self.host.step_raft(now, i, input.clone());
-            self.host.replicas[i].forget_offer_of(&self.host.core, now, node);
+            self.host.replicas[i].forget_memory_offer(&self.host.core, now, node);
         }
     }
 

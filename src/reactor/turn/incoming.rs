@@ -8,7 +8,7 @@ use sunstar_wire::movement::{Message, parse_message};
 use sunstar_wire::peer::{self, HashMessage, PeerMessage};
 
 use super::Reactor;
-use crate::admin::{Caller, Kind, LeaderRequest};
+use crate::admin::{Caller, LeaderRequest, RequestKind};
 use crate::clients::routing::{handle_client_closed, route_forwarded_frame};
 use crate::convert::{self, IncomingMessage};
 use crate::effects::CoreMessage;
@@ -59,14 +59,14 @@ impl Reactor {
             return tracing::warn!(%from, "entry of an unknown kind refused");
         };
         match (incoming, i) {
-            (IncomingMessage::GroupLocation(told), _) => {
-                self.members.handle_location(host, movement, from.node, group, &told);
+            (IncomingMessage::GroupLocation(location), _) => {
+                self.members.handle_location(host, movement, from.node, group, &location);
             }
             (IncomingMessage::AdminRequest { request, body }, _) => {
                 self.handle_admin_request(now, from.node, group, request, body);
             }
             (IncomingMessage::AdminReply { request, body }, _) => {
-                self.administration.handle_reply(&mut host.core, request, body);
+                self.admin.handle_reply(&mut host.core, request, body);
             }
             (IncomingMessage::UserSync(message), _) => {
                 self.users.receive(&mut host.core, from.node, &message);
@@ -145,7 +145,7 @@ impl Reactor {
             }
             CoreMessage::LocalReplies(replies) => host.core.outbox.relay_local(replies),
             CoreMessage::GroupLocation { group, location } => {
-                _ = self.members.record(host, movement, group, &location);
+                _ = self.members.record_location(host, movement, group, &location);
             }
             CoreMessage::NewShardMap { bytes } => self.adopt_map(now, &bytes),
             CoreMessage::MapOverdue { bytes } => {
@@ -180,13 +180,13 @@ impl Reactor {
             execute_operation(&mut self.host, &mut self.movement, now, group, operation)
         } else {
             let is_read_only = *operation == GroupOperation::Members {};
-            let question = LeaderRequest { ticket, group, kind: Kind::Group, is_read_only };
-            match self.administration.ask_leader(&mut self.host, question, operation) {
+            let request = LeaderRequest { ticket, group, kind: RequestKind::Group, is_read_only };
+            match self.admin.ask_leader(&mut self.host, request, operation) {
                 Ok(()) => return,
                 Err(refusal) => Err(refusal),
             }
         };
-        self.administration.answer_group(&mut self.host.core, Caller::Local(ticket), group, answer);
+        self.admin.answer_group(&mut self.host.core, Caller::Local(ticket), group, answer);
     }
 
     /// Answers an administrator's request that another node has forwarded.
@@ -210,7 +210,7 @@ impl Reactor {
             Err(error) => Err(refusal(GroupError::Invalid, error.to_string())),
         };
         let caller = Caller::Node(from, request);
-        self.administration.answer_group(&mut self.host.core, caller, group, answer);
+        self.admin.answer_group(&mut self.host.core, caller, group, answer);
     }
 
     /// Delivers queued slot migration messages up to the per-turn limit, and then runs the local leaders' migration steps.
@@ -257,9 +257,9 @@ impl Reactor {
         0
     }
 
-    pub(super) fn ask_master(&mut self, now: Time, asker: Caller, request: MasterRequest) {
-        let Self { placement, host, administration, users, .. } = self;
-        placement.handle_request(host, administration, users, now, asker, request);
+    pub(super) fn ask_master(&mut self, now: Time, caller: Caller, request: MasterRequest) {
+        let Self { placement, host, admin, users, .. } = self;
+        placement.handle_request(host, admin, users, now, caller, request);
     }
 }
 

@@ -5,14 +5,14 @@
 
 mod cluster;
 mod incoming;
-mod performing;
 mod queries;
+mod raft_output;
 
 use sunstar_base::{ClusterVersion, Time};
 use sunstar_raft as raft;
-use sunstar_wire::peer::Versions;
+use sunstar_wire::peer::PeerVersions;
 
-use crate::admin::{Administration, Caller};
+use crate::admin::{AdminRequests, Caller};
 use crate::agreement::HashCheckSchedule;
 use crate::backups::Backups;
 use crate::clients::Invalidations;
@@ -26,13 +26,13 @@ use crate::host::Host;
 use crate::images::CowImageLimiter;
 use crate::input::Input;
 use crate::leadership::Handovers;
-use crate::master::Placement;
+use crate::master::MasterService;
 use crate::master::supervising::supervise_new_cluster;
 use crate::master::versions::{cap_version, update_version_trust};
 use crate::members::MembershipChecks;
+use crate::members::locations::query_if_leaderless;
 use crate::members::presence::handle_snapshots_removed;
-use crate::members::whereabouts::query_if_leaderless;
-use crate::memory::evicting::evict_if_needed;
+use crate::memory::eviction::evict_if_needed;
 use crate::memory::turn::{finish_memory_turn, resume_memory_waiters, update_replica_memory};
 use crate::merging::turn::{forward_to_lanes, merge_lanes, next_timestamp, schedule_merge};
 use crate::messages::master::MasterRequest;
@@ -49,7 +49,7 @@ use crate::storage::old_entries::{handle_log_read, read_old_entries};
 use crate::storage::rewriting::free_segments;
 use crate::time::ClockTimers;
 use crate::time::expiring::pause_key_removal;
-use crate::users::state::Users;
+use crate::users::state::UserReplicator;
 
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
 pub struct Reactor {
@@ -58,7 +58,7 @@ pub struct Reactor {
 
     // The remaining fields hold the state of the reactor's subsystems.
     invalidations: Invalidations,
-    administration: Administration,
+    admin: AdminRequests,
     first_start: FirstStart,
     handovers: Handovers,
     members: MembershipChecks,
@@ -67,8 +67,8 @@ pub struct Reactor {
     backups: Backups,
     image_limiter: CowImageLimiter,
     movement: Movement,
-    placement: Placement,
-    users: Users,
+    placement: MasterService,
+    users: UserReplicator,
     usage_tracker: UsageTracker,
 }
 
@@ -151,7 +151,7 @@ impl Reactor {
     /// Ends an event-loop turn: proposes, replicates and applies entries, and adds the resulting I/O to `effects`.
     pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
         self.turn_count += 1;
-        self.host.core.long_calls.begin_turn();
+        self.host.core.long_commands.begin_turn();
         send_busy_notices(&mut self.host);
         self.tick(now);
         self.backups.expire_sessions(&mut self.host.core, now);
@@ -165,7 +165,7 @@ impl Reactor {
         self.placement.raise_versions(&mut self.host, now);
         self.placement.concentrate_initial_slots(&mut self.host, now);
         supervise_new_cluster(&mut self.host, now);
-        self.placement.admit_waiting(&mut self.host, &mut self.administration, now);
+        self.placement.admit_waiting(&mut self.host, &mut self.admin, now);
         self.placement.check_idle_groups(&mut self.host, now);
         self.placement.supervise(&mut self.host, now);
         self.clock_timers.correct_dates(&mut self.host, now);
@@ -206,7 +206,7 @@ impl Reactor {
         }
         update_version_trust(&mut self.host);
         self.update_unwatched_nodes(effects);
-        self.users.sync_table(&mut self.host, &mut self.administration, now, effects);
+        self.users.sync_table(&mut self.host, &mut self.admin, now, effects);
         let core = &mut self.host.core;
         core.broker.flush_if_due(&mut core.peers, &core.map, now, effects);
         core.snapshots.outgoing.send(now, &mut core.peers);
@@ -219,8 +219,8 @@ impl Reactor {
             );
         }
         core.outbox.replies.drain(core.broker.undelivered_batches(now), effects);
-        effects.core_sends.append(&mut core.mesh_sends);
-        self.administration.drain_into(effects);
+        effects.core_sends.append(&mut core.core_sends);
+        self.admin.drain_into(effects);
         self.placement.drain_into(effects);
         core.snapshots.drain_into(effects);
         self.invalidations.drain_into(effects);
@@ -268,19 +268,19 @@ impl Reactor {
         core.retention.unloaded_replicas = (0..replicas.len()).collect();
         let versions = replicas.iter().map(|replica| replica.machine.version());
         let in_force = versions.max().unwrap_or_default();
-        core.peers.versions = Versions { newest: ClusterVersion::NEWEST, in_force };
+        core.peers.versions = PeerVersions { newest: ClusterVersion::NEWEST, in_force };
         let seed = core.config.seed;
         let mut reactor = Self {
             host: Host::new(core, replicas),
             clock_timers: ClockTimers::default(),
-            administration: Administration::new(seed),
+            admin: AdminRequests::new(seed),
             hash_checks: HashCheckSchedule::default(),
             movement: Movement::new(seed),
             backups: Backups::default(),
             image_limiter: CowImageLimiter::default(),
             first_start: FirstStart::new(now),
-            placement: Placement::default(),
-            users: Users::default(),
+            placement: MasterService::default(),
+            users: UserReplicator::default(),
             members: MembershipChecks::new(now),
             handovers: Handovers::new(now),
             invalidations: Invalidations::default(),
@@ -357,7 +357,7 @@ impl Reactor {
     fn process_replicas(&mut self, now: Time) {
         // Replicas are processed in the order in which they were scheduled, which is deterministic.
         let mut touched = std::mem::take(&mut self.host.touched_replicas);
-        let mut looks = false;
+        let mut needs_check = false;
         // With a lease, reads need no read-index round, so they are not delayed for batching.
         let reads_wait =
             self.host.core.batcher.release_at().is_some() && self.host.core.config.lease.is_none();
@@ -371,7 +371,7 @@ impl Reactor {
             if reads_wait && replica.requests.reads.due_round_id().is_some() {
                 self.host.core.batcher.add_reader(i);
             }
-            looks |= replica.needs_leader_check(&self.host.core);
+            needs_check |= replica.needs_leader_check(&self.host.core);
             if replica.raft.deadline() < replica.timer {
                 self.host.timers.remove(replica.timer, i);
                 self.host.rearm_timer(i);
@@ -379,7 +379,7 @@ impl Reactor {
             self.host.rearm_read_timer(i);
             self.notify_subsystems(now, i);
         }
-        if looks {
+        if needs_check {
             self.handovers.schedule_leader_check(&self.host.core, now);
         }
         assert!(self.host.touched_replicas.is_empty(), "performing touches no other replica");
@@ -396,9 +396,7 @@ impl Reactor {
 
     /// Lets each subsystem react after the replica at `i` was processed.
     fn notify_subsystems(&mut self, now: Time, i: usize) {
-        let Self {
-            host, movement, members, clock_timers, placement, administration, users, ..
-        } = self;
+        let Self { host, movement, members, clock_timers, placement, admin, users, .. } = self;
         host.update_usage(i);
         update_replica_memory(host, now, i);
         movement.wake_on_capacity(host, i);
@@ -411,7 +409,7 @@ impl Reactor {
         movement.schedule_work(host, i);
         clock_timers.schedule_expiry(host, now, i);
         clock_timers.schedule_date_check(host, now, i);
-        placement.after_apply(host, movement, administration, users, now, i);
+        placement.after_apply(host, movement, admin, users, now, i);
         members.watch_members(host, now, i);
         placement.schedule_upgrade(host, i);
         let replica = &host.replicas[i];

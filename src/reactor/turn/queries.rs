@@ -23,8 +23,8 @@ use crate::state::skipping::{CommandId, SkippedCommands};
 use crate::status::readiness::needed_replicas;
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
-use crate::storage::length;
-use crate::time::stamps::{restart_log_time, wall_clock_lag};
+use crate::storage::size_limit;
+use crate::time::wall_clock::{restart_log_time, wall_clock_lag};
 
 impl Reactor {
     /// Returns the approximate bytes of the core's states, log entries, incoming snapshots and copy-on-write images.
@@ -44,7 +44,7 @@ impl Reactor {
     /// Tells the reactor the volume's free bytes. While disk space is ample, the log may grow as large as the core's
     /// state before snapshots cut it. To be called about once a second, or never.
     pub fn record_free_space(&mut self, free_bytes: u64) {
-        length::record_free_space(&mut self.host, free_bytes);
+        size_limit::record_free_space(&mut self.host, free_bytes);
     }
 
     /// Reports how long this thread has recently waited for a CPU per event-loop turn. While that is long, small
@@ -68,15 +68,14 @@ impl Reactor {
         totals
     }
 
-    /// The prepared slots and decisions of transactions across groups, each with whether its
-    /// replica leads.
+    /// Returns the records of unfinished cross-group transactions, each with whether its replica is the leader.
     #[doc(hidden)]
     pub fn open_txns(&self) -> Vec<(Unfinished, bool)> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
         let spare = |mut left: Unfinished| {
             // Report a long lease, so that no gateway tries to finish the transaction by resending the skipped command
             // that crashes nodes. The transaction is still listed as prepared.
-            if self.host.core.outbox.answers.skips.blocks_transaction(left.transaction.nonce) {
+            if self.host.core.outbox.executor.skips.blocks_transaction(left.transaction.nonce) {
                 left.transaction.lease_ms = u32::MAX;
             }
             left
@@ -118,7 +117,7 @@ impl Reactor {
             entries_in_memory_bytes: self.host.core.usage.entry_bytes,
             under_way_bytes: self.host.in_flight_bytes(),
             under_way_max: self.host.core.config.in_flight_bytes_max(),
-            snapshots_frozen_bytes: self.host.core.snapshots.frozen_bytes(),
+            snapshots_frozen_bytes: self.host.core.snapshots.retained_bytes_max(),
             images_bytes: self.host.core.memory.image_bytes,
             snapshots_received_bytes: self.host.core.usage.incoming_snapshot,
             unreclaimed_keys: self.movement.unreclaimed_keys(&self.host),
@@ -149,7 +148,7 @@ impl Reactor {
     }
 
     /// The newest cluster version that another node supports, if it is up and has said so.
-    pub fn version_known_by(&self, node: NodeId) -> Option<ClusterVersion> {
+    pub fn version_supported_by(&self, node: NodeId) -> Option<ClusterVersion> {
         self.host.core.peers.reported_version(node)
     }
 
@@ -186,7 +185,7 @@ impl Reactor {
         self.host.replicas.iter().filter(|replica| replica.is_hosted()).map(Replica::view)
     }
 
-    /// The slots that groups led here are still to receive or to give up, each run with its owner by the map.
+    /// Returns the slot ranges still moving into or out of the groups led here, each with its owner in the map.
     pub fn slots_in_transit(&self) -> impl Iterator<Item = SlotRun> {
         let led = self.host.replicas.iter().filter(|replica| replica.is_leader());
         let sets = led.flat_map(|it| [it.slots.arriving_slots(), it.slots.leaving_slots()]);
@@ -210,13 +209,13 @@ impl Reactor {
     /// Replaces the standard limits of calls. For tests and simulators, which must give the same
     /// ones to every reactor of a cluster before its first turn.
     pub const fn set_limits(&mut self, limits: Limits) {
-        self.host.core.outbox.answers.limits = limits;
+        self.host.core.outbox.executor.limits = limits;
     }
 
     /// Makes the reactor refuse these commands instead of executing them. Every reactor of a
     /// cluster must be given the same ones before its first turn.
     pub fn skip_commands(&mut self, commands: &[CommandId]) {
-        self.host.core.outbox.answers.skips = SkippedCommands::new(commands);
+        self.host.core.outbox.executor.skips = SkippedCommands::new(commands);
     }
 
     /// Whether, after `Input::HandOverLeadership`, every group led here is led elsewhere or cannot be.
@@ -225,13 +224,13 @@ impl Reactor {
     }
 
     /// Whether the first map is about to be replaced by one that concentrates the slots in few groups. On core 0 only.
-    pub fn awaits_packing(&self) -> bool {
+    pub fn awaits_slot_concentration(&self) -> bool {
         self.placement.awaits_slot_concentration(&self.host)
     }
 
     /// How the commands that were executed here are distributed over slots.
     pub const fn locality(&self) -> Locality {
-        self.host.core.outbox.answers.locality
+        self.host.core.outbox.executor.locality
     }
 
     /// Returns when a delayed log write is due. Unlike the rest of [`Self::deadline`], this needs a precise timer.

@@ -6,16 +6,16 @@ use sunstar_base::{Micros, Time, UserTable};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
-use super::spreading::is_majority;
-use super::state::{PendingChange, Users};
-use crate::admin::{Administration, Caller};
+use super::propagation::is_majority;
+use super::state::{PendingChange, UserReplicator};
+use crate::admin::{AdminRequests, Caller};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::master::PlacementView;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::proposed::PendingProposal;
-use crate::state::master::Decision;
+use crate::state::master::MasterDecision;
 
 /// How long a change of users waits for every node that is up. After that a majority of each group
 /// suffices.
@@ -24,14 +24,14 @@ const ALL_NODES_TIMEOUT: Micros = Micros::from_secs(2);
 /// answer.
 const PROPAGATION_TIMEOUT: Micros = Micros::from_secs(5);
 
-impl Users {
+impl UserReplicator {
     /// Proposes a new user table in group 0, whose leader is the replica at `i`.
     pub(crate) fn propose(
         &mut self,
         host: &mut Host,
         now: Time,
         i: usize,
-        asker: Caller,
+        caller: Caller,
         table: &UserTable,
     ) -> Result<(), GroupRefusal> {
         let version = host.replicas[i].machine.version();
@@ -45,7 +45,7 @@ impl Users {
         }
         let order = Order::SetUsers { version: table.version, table: &table.bytes };
         let (term, index) = host.propose_control(now, i, &order)?;
-        self.proposed_changes.push(term, index, asker);
+        self.proposed_changes.push(term, index, caller);
         Ok(())
     }
 
@@ -53,10 +53,10 @@ impl Users {
     pub(crate) fn after_apply(
         &mut self,
         host: &mut Host,
-        administration: &mut Administration,
+        admin: &mut AdminRequests,
         now: Time,
         i: usize,
-        decisions: &[Decision],
+        decisions: &[MasterDecision],
     ) {
         let (replica, held) = (&host.replicas[i], self.table.version);
         self.needs_sync |= !self.has_quorum;
@@ -74,7 +74,7 @@ impl Users {
                 }
                 Some(_) => {
                     let refused = refusal(GroupError::UnderWay, "another change came first");
-                    administration.answer_placement(&mut host.core, caller, Err(refused));
+                    admin.answer_placement(&mut host.core, caller, Err(refused));
                 }
                 // The entry was replaced or is covered by a snapshot. Its outcome is unknown, so no answer is sent.
                 None => {}
@@ -86,12 +86,12 @@ impl Users {
     pub(super) fn answer_propagated(
         &mut self,
         core: &mut Core,
-        administration: &mut Administration,
+        admin: &mut AdminRequests,
         now: Time,
     ) {
         for change in std::mem::take(&mut self.unsynced_changes) {
             if self.is_synced(core, &change, now) || is_planted(PlantedBug::UsersAnsweredEarly) {
-                administration.answer_placement(core, change.caller, Ok(PlacementView::default()));
+                admin.answer_placement(core, change.caller, Ok(PlacementView::default()));
             } else if now < change.applied_at + PROPAGATION_TIMEOUT {
                 self.unsynced_changes.push(change);
             }
@@ -105,12 +105,12 @@ impl Users {
         now: Time,
     ) -> bool {
         let enforces = |node| self.versions_of(core, node).is_some_and(|it| it.applied >= version);
-        let keeps = |node| {
+        let has_stored = |node| {
             self.versions_of(core, node).is_some_and(|it| it.applied.min(it.stored) >= version)
         };
         let mut reached = core.peers.up_nodes().into_iter().chain([core.config.node]);
         (now >= applied_at + ALL_NODES_TIMEOUT || reached.all(enforces))
-            && self.required_quorums(core).all(|it| is_majority(it, keeps))
+            && self.required_quorums(core).all(|it| is_majority(it, has_stored))
     }
 
     /// The members of every group that must store a change, as far as they are known here.

@@ -1,6 +1,6 @@
 //! How the table of users reaches every core, and when a core may trust its copy. It also holds the cluster's settings.
 //!
-//! Owns [`Users`](state::Users). Emits `Effects::user_table` for authenticating clients, and handles `changes` on the shard
+//! Owns [`UserReplicator`](state::UserReplicator). Emits `Effects::user_table` for authenticating clients, and handles `changes` on the shard
 //! master.
 //!
 //! ```text
@@ -17,5 +17,5 @@
 //! is not `Freshness::Current` and no keys are served. Group 0 is needed only for changes.
 
 mod changes;
-mod spreading;
+mod propagation;
 pub(crate) mod state;

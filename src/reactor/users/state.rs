@@ -9,7 +9,7 @@ use crate::admin::Caller;
 use crate::state::clients::proposed::PendingProposals;
 
 #[derive(Default)]
-pub(crate) struct Users {
+pub(crate) struct UserReplicator {
     pub(super) table: UserTable,
     /// The highest user table version that another node has announced.
     pub(super) highest_seen_version: u64,
@@ -60,7 +60,7 @@ pub(super) struct PendingChange {
     pub(super) applied_at: Time,
 }
 
-impl Users {
+impl UserReplicator {
     pub(crate) const fn deadline(&self) -> Option<Time> {
         self.next_query_at
     }

@@ -4,12 +4,12 @@ use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_acl::{Acl, DenialReason, Event, LogEntry, Login, LoginError, LoginPolicy};
+use sunstar_acl::{Acl, DenialEvent, DenialReason, LogEntry, Login, LoginError, LoginPolicy};
 use sunstar_base::{Freshness, Time};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery_command;
-use super::rights::{authorize, encode_permissions, recheck_calls};
+use super::permissions::{authorize, encode_permissions, recheck_calls};
 use crate::connection::{Connection, LogArgs, OUTAGE_WAIT_MAX};
 use crate::context::{Context, touches_data};
 use crate::node::Parameter;
@@ -45,8 +45,8 @@ impl AccessControl {
         self.users_freshness
     }
 
-    pub(crate) fn set_acl(&mut self, guard: &Rc<RefCell<Acl>>) {
-        (self.acl, self.users_freshness) = (guard.clone(), guard.borrow().users_freshness());
+    pub(crate) fn set_acl(&mut self, acl: &Rc<RefCell<Acl>>) {
+        (self.acl, self.users_freshness) = (acl.clone(), acl.borrow().users_freshness());
         self.script_permissions.clear();
     }
 
@@ -72,34 +72,33 @@ impl AccessControl {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        called: &'static Command,
+        command: &'static Command,
         args: Args<'_>,
     ) -> Result<(), Verdict> {
         match self.users_freshness {
             Freshness::Current => {}
-            Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data(called) => {}
-            _ => self.await_users(cx, state, called)?,
+            Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data(command) => {}
+            _ => self.await_users(cx, state, command)?,
         }
-        if is_discovery_command(cx, state, called, args) {
+        if is_discovery_command(cx, state, command, args) {
             return Ok(());
         }
         let Some(login) = &state.auth.login else {
-            if called.has(Flags::NO_AUTH) {
+            if command.has(Flags::NO_AUTH) {
                 return Ok(());
             }
-            return Err(cx.reject_or_abort(state, called, &LoginError::NoCredentials.to_string()));
+            return Err(cx.reject_or_abort(state, command, &LoginError::NoCredentials.to_string()));
         };
         let user = login.user();
         // Permissions may have been revoked since the commands were queued.
-        let queued = state.multi.queued.as_ref().filter(|_| called.id == Id::EXEC);
-        let checked = authorize(user, called, &args.iter_from(0).collect::<Vec<_>>())
+        let queued = state.multi.queued.as_ref().filter(|_| command.id == Id::EXEC);
+        let checked = authorize(user, command, &args.iter_from(0).collect::<Vec<_>>())
             .and_then(|()| queued.map_or(Ok(()), |queued| recheck_calls(user, queued.calls())));
-        let Err(refusal) = checked else { return Ok(()) };
-        let (error, event) =
-            (refusal.error(user), refusal.into_event(user, acl_log_context(state)));
-        state.last_command = Some(called);
+        let Err(denial) = checked else { return Ok(()) };
+        let (error, event) = (denial.error(user), denial.into_event(user, acl_log_context(state)));
+        state.last_command = Some(command);
         self.log_refusal(event, &state.client_list_line(cx.now), cx.now);
-        Err(cx.reject_or_abort(state, called, &error))
+        Err(cx.reject_or_abort(state, command, &error))
     }
 
     /// Delays a command while this node's copy of the ACL users may be stale, and rejects it after a timeout.
@@ -107,16 +106,16 @@ impl AccessControl {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        called: &'static Command,
+        command: &'static Command,
     ) -> Result<(), Verdict> {
         if self.users_freshness == Freshness::Current {
             return Ok(());
         }
         if cx.rejects_data_commands(state.mode()) {
-            return cx.reject_and_close(state, called);
+            return cx.reject_and_close(state, command);
         }
         // Blocking commands wait longer and get another error, because workers exit on `CLUSTERDOWN`.
-        let blocks = called.has(Flags::BLOCKING) && state.multi.queued.is_none();
+        let blocks = command.has(Flags::BLOCKING) && state.multi.queued.is_none();
         let (timeout, error) = if blocks {
             (OUTAGE_WAIT_MAX, NO_MAJORITY)
         } else {
@@ -126,13 +125,13 @@ impl AccessControl {
             return Err(cx.postpone_briefly(state));
         }
         // A transaction is rejected only at `EXEC`. If `MULTI` failed, the pipelined commands could run individually.
-        match called.id {
+        match command.id {
             Id::EXEC if state.multi.queued.take().is_some() => state.multi.watched.clear(),
             Id::MULTI | Id::DISCARD | Id::UNWATCH | Id::RESET | Id::QUIT => return Ok(()),
             _ if state.multi.queued.is_some() => return Ok(()),
             _ => {}
         }
-        Err(cx.reject(state, called, error))
+        Err(cx.reject(state, command, error))
     }
 
     /// Logs a connection in, for `AUTH` or `HELLO`. A failure leaves the connection's user as it was.
@@ -143,7 +142,7 @@ impl AccessControl {
         name: &[u8],
         password: &[u8],
     ) -> Result<(), Verdict> {
-        let called = state.command();
+        let command = state.command();
         let attempt =
             self.acl.borrow_mut().log_in((name, password), state.client.address.ip(), cx.now);
         match attempt {
@@ -154,10 +153,10 @@ impl AccessControl {
             // A throttled login is delayed, because libraries would take any error for a wrong password.
             Err(LoginError::Throttled) => Err(cx.postpone_briefly(state)),
             Err(error) => {
-                self.await_users(cx, state, called)?;
-                let object = called.name.to_ascii_uppercase().into_bytes();
+                self.await_users(cx, state, command)?;
+                let object = command.name.to_ascii_uppercase().into_bytes();
                 let (context, user) = (acl_log_context(state), name.to_vec());
-                let event = Event { reason: DenialReason::Auth, context, object, user };
+                let event = DenialEvent { reason: DenialReason::Auth, context, object, user };
                 self.log_refusal(event, &state.client_list_line(cx.now), cx.now);
                 Err(state.fail(&error.to_string()))
             }
@@ -165,7 +164,7 @@ impl AccessControl {
     }
 
     /// Adds an entry to `ACL LOG`. `client` is the client's line in `CLIENT LIST`.
-    pub(crate) fn log_refusal(&self, event: Event, client: &str, now: Time) {
+    pub(crate) fn log_refusal(&self, event: DenialEvent, client: &str, now: Time) {
         self.acl.borrow_mut().log.add(event, client.trim_end().to_owned(), now);
     }
 
@@ -189,15 +188,15 @@ fn acl_log_context(state: &Connection) -> &'static str {
     if state.multi.queued.is_some() { "multi" } else { "toplevel" }
 }
 
-pub(crate) fn audit_command(state: &Connection, called: &'static Command, args: Args<'_>) {
-    let is_logged = match called.id {
+pub(crate) fn audit_command(state: &Connection, command: &'static Command, args: Args<'_>) {
+    let is_logged = match command.id {
         Id::ACL_LOG => args.is_word(2, "reset"),
         Id::FLUSHALL | Id::FLUSHDB => true,
-        _ => called.has(Flags::ADMIN) && !called.has(Flags::UNAUDITED),
+        _ => command.has(Flags::ADMIN) && !command.has(Flags::UNAUDITED),
     };
     if is_logged {
         let outcome = if state.replies.error_code.is_some() { "refused" } else { "accepted" };
-        let line = LogArgs::new(called.id, args).arguments().join(&b' ');
+        let line = LogArgs::new(command.id, args).arguments().join(&b' ');
         sunstar_acl::audit(&state.audit_identity(), &line.escape_ascii().to_string(), outcome);
     }
 }

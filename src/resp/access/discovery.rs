@@ -19,11 +19,11 @@ const CHANNEL_NAME_MAX: usize = 64;
 pub(super) fn is_discovery_command(
     cx: &Context,
     state: &Connection,
-    called: &'static Command,
+    command: &'static Command,
     args: Args<'_>,
 ) -> bool {
-    let is_open = match called.id {
-        _ if called.container().id == Id::SENTINEL => true,
+    let is_open = match command.id {
+        _ if command.container().id == Id::SENTINEL => true,
         // An authenticated subscription receives published messages, so it needs the user's permissions.
         _ if state.auth.login.is_some() => false,
         Id::PING | Id::CLIENT_SETNAME | Id::CLIENT_SETINFO | Id::UNSUBSCRIBE | Id::PUNSUBSCRIBE => {

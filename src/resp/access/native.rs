@@ -21,7 +21,7 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
-use super::rights::{Violation, authorize, check_call, encode_permissions};
+use super::permissions::{Violation, authorize, check_call, encode_permissions};
 
 /// An authenticated native client.
 #[derive(Debug)]
@@ -46,15 +46,15 @@ pub enum FrameDecision {
 }
 
 impl NativeClient {
-    /// Creates the state of a client that `guard` has authenticated.
-    pub fn new(guard: &Acl, login: Login, address: SocketAddr) -> Self {
-        let cipher = (!login.is_unrestricted()).then(|| guard.session_cipher(login.user()));
-        Self { login, address, cipher, users_freshness: guard.users_freshness() }
+    /// Creates the state of a client that `acl` has authenticated.
+    pub fn new(acl: &Acl, login: Login, address: SocketAddr) -> Self {
+        let cipher = (!login.is_unrestricted()).then(|| acl.session_cipher(login.user()));
+        Self { login, address, cipher, users_freshness: acl.users_freshness() }
     }
 
     /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
-    pub fn refresh(&self, guard: &Acl) -> Option<Self> {
-        Some(Self::new(guard, guard.refresh_login(&self.login)?, self.address))
+    pub fn refresh(&self, acl: &Acl) -> Option<Self> {
+        Some(Self::new(acl, acl.refresh_login(&self.login)?, self.address))
     }
 
     /// Whether [`authorize`](Self::authorize) would pass every frame.
@@ -69,12 +69,12 @@ impl NativeClient {
     /// If the frame is not a request.
     pub fn authorize(
         &self,
-        guard: &mut Acl,
+        acl: &mut Acl,
         frame: &Frame<'_>,
         now: Time,
     ) -> Result<FrameDecision, WireError> {
         if frame.kind == FrameKind::Backup {
-            return Ok(self.check_backup(guard, &BackupRequest::parse(frame)?, now));
+            return Ok(self.check_backup(acl, &BackupRequest::parse(frame)?, now));
         }
         let request = parse_request(frame)?;
         let denials = match request {
@@ -83,8 +83,8 @@ impl NativeClient {
                 let route = peek_route(frame)?;
                 return Ok(reject_frame(route, Outcome::NotLeader, ReplyBuilder::new()));
             }
-            Request::Read(batch) => self.denial_replies(guard, batch.operations(), now),
-            Request::Write(batch) => self.denial_replies(guard, batch.operations(), now),
+            Request::Read(batch) => self.denial_replies(acl, batch.operations(), now),
+            Request::Write(batch) => self.denial_replies(acl, batch.operations(), now),
             Request::OpenSession { .. } | Request::CloseSession { .. } => None,
         };
         match denials {
@@ -110,35 +110,35 @@ impl NativeClient {
         replies
     }
 
-    fn check_backup(&self, guard: &mut Acl, backup: &BackupRequest, now: Time) -> FrameDecision {
+    fn check_backup(&self, acl: &mut Acl, backup: &BackupRequest, now: Time) -> FrameDecision {
         let outcome = if self.users_freshness != Freshness::Current {
             Outcome::NotLeader
         } else if self.login.user().permits(CommandRequest::for_admin(), Some(KeyAccess::READ)) {
             return FrameDecision::Allowed;
         } else {
-            self.log_denial(guard, Violation::denied_command(b"backup"), now);
+            self.log_denial(acl, Violation::denied_command(b"backup"), now);
             Outcome::Denied
         };
         reject_frame((backup.request, backup.group), outcome, ReplyBuilder::new())
     }
 
-    fn log_denial(&self, guard: &mut Acl, refusal: Violation, now: Time) {
-        let event = refusal.into_event(self.login.user(), "native");
-        guard.log.add(event, format!("addr={}", self.address), now);
+    fn log_denial(&self, acl: &mut Acl, denial: Violation, now: Time) {
+        let event = denial.into_event(self.login.user(), "native");
+        acl.log.add(event, format!("addr={}", self.address), now);
     }
 
     /// An answer for each operation, if any of them is denied.
     fn denial_replies(
         &self,
-        guard: &mut Acl,
+        acl: &mut Acl,
         operations: Operations<'_>,
         now: Time,
     ) -> Option<ReplyBuilder> {
         let user = Some(self.login.user()).filter(|_| !self.login.is_unrestricted())?;
         let owner = owner_id(self.cipher.as_ref()?);
         let check = |operation: &Operation<'_>| check_operation(user, owner, operation);
-        let refusal = operations.clone().find_map(|operation| check(&operation).err())?;
-        self.log_denial(guard, refusal, now);
+        let denial = operations.clone().find_map(|operation| check(&operation).err())?;
+        self.log_denial(acl, denial, now);
         let mut answers = ReplyBuilder::new();
         for operation in operations {
             let status = if check(&operation).is_ok() { Status::Aborted } else { Status::Denied };

@@ -13,7 +13,7 @@ use sunstar_base::Micros;
 use sunstar_base::backoff::Backoff;
 use sunstar_base::call::call_of;
 
-use super::state::{NextAction, PopDelivery, PushBack, ReturnStep};
+use super::state::{PopDelivery, PushBack, PushBackAction, PushBackStep};
 use crate::connection::{Pending, PopReply, WaitStep};
 use crate::context::Context;
 use crate::protocol::Rope;
@@ -43,16 +43,16 @@ impl PopDelivery {
     ) {
         cx.calls.client.hurry(ticket as u64, false);
         match it.advance(progress) {
-            NextAction::SendStep => self.submit_push_back(cx, it),
-            NextAction::Retry if cx.now.since(it.started_at) < PUSH_BACK_TIMEOUT => {
+            PushBackAction::SendStep => self.submit_push_back(cx, it),
+            PushBackAction::Retry if cx.now.since(it.started_at) < PUSH_BACK_TIMEOUT => {
                 let due = cx.now + RETRY_BACKOFF.after_failing(cx.now.since(it.started_at));
                 self.push_back_retries.insert(
                     self.push_back_retries.partition_point(|(at, _)| *at <= due),
                     (due, it),
                 );
             }
-            NextAction::Done => {}
-            NextAction::Retry | NextAction::Failed => tracing::warn!(
+            PushBackAction::Done => {}
+            PushBackAction::Retry | PushBackAction::Failed => tracing::warn!(
                 slot = %it.reply.wait.slot,
                 "an element that was popped for a client that has left may be lost: its group did not take it back \
                  (docs/types.md)"
@@ -70,13 +70,13 @@ impl PopDelivery {
     fn submit_push_back(&mut self, cx: &mut Context, it: PushBack) {
         let wait = &it.reply.wait;
         let (slot, call) = match (it.step, it.calls.last()) {
-            (ReturnStep::Push, Some((slot, push))) => {
+            (PushBackStep::Push, Some((slot, push))) => {
                 let mut call = Rope::from(call_of(["BLOCK", "PUSH", &wait.id]));
                 call.append(push);
                 (*slot, call)
             }
-            (ReturnStep::PlainPush, Some(push)) => push.clone(),
-            (ReturnStep::Return, _) => (wait.slot, wait.step_call("RETURN").into()),
+            (PushBackStep::PlainPush, Some(push)) => push.clone(),
+            (PushBackStep::Return, _) => (wait.slot, wait.step_call("RETURN").into()),
             _ => (wait.slot, wait.step_call("CANCEL").into()),
         };
         // Submission fails only if the wait's keys nearly fill a call, in which case the group has rejected the wait too.

@@ -34,14 +34,14 @@ pub(crate) struct PushBack {
     pub(super) reply: PopReply,
     /// The blocking command that the elements were popped for.
     pub(super) pending: Pending,
-    pub(super) step: ReturnStep,
+    pub(super) step: PushBackStep,
     /// The calls that push the elements, last first.
     pub(super) calls: Vec<(Slot, Rope)>,
     pub(super) started_at: Time,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReturnStep {
+pub(crate) enum PushBackStep {
     /// The blocking command's own step, sent before the client disconnected.
     OriginalStep,
     Return,
@@ -50,7 +50,7 @@ pub(crate) enum ReturnStep {
     PlainPush,
 }
 
-pub(crate) enum NextAction {
+pub(crate) enum PushBackAction {
     SendStep,
     Retry,
     Done,
@@ -59,57 +59,68 @@ pub(crate) enum NextAction {
 
 impl PushBack {
     pub(super) const fn new(reply: PopReply, pending: Pending, started_at: Time) -> Self {
-        Self { reply, pending, step: ReturnStep::OriginalStep, calls: Vec::new(), started_at }
+        Self { reply, pending, step: PushBackStep::OriginalStep, calls: Vec::new(), started_at }
     }
 
     /// Chooses the first step, and returns whether there is one.
     pub(super) fn begin(&mut self) -> bool {
         if is_planted(PlantedBug::PoppedForNobody) {
-            self.step = ReturnStep::Cancel;
+            self.step = PushBackStep::Cancel;
         } else if self.reply.is_recorded {
-            self.step = ReturnStep::Return;
+            self.step = PushBackStep::Return;
         } else {
-            (self.step, self.calls) = (ReturnStep::Push, self.reply.undo_calls());
+            (self.step, self.calls) = (PushBackStep::Push, self.reply.undo_calls());
         }
         self.reply.is_recorded || !self.calls.is_empty()
     }
 
-    pub(super) fn advance(&mut self, progress: WaitStep) -> NextAction {
-        let says = |text: &[u8]| matches!(&progress, WaitStep::Replied { reply, .. } if reply.starts_with(text));
-        let (is_older, is_full, is_error) = (says(b"-ERR syntax"), says(b"-OOM"), says(b"-"));
+    pub(super) fn advance(&mut self, progress: WaitStep) -> PushBackAction {
+        let has_prefix = |text: &[u8]| matches!(&progress, WaitStep::Replied { reply, .. } if reply.starts_with(text));
+        let (is_older, is_full, is_error) =
+            (has_prefix(b"-ERR syntax"), has_prefix(b"-OOM"), has_prefix(b"-"));
         let popped = &mut self.reply;
         match (self.step, progress) {
-            (ReturnStep::OriginalStep, WaitStep::Waiting | WaitStep::UnknownOutcome) => {
+            (PushBackStep::OriginalStep, WaitStep::Waiting | WaitStep::UnknownOutcome) => {
                 popped.is_recorded = true;
             }
-            (ReturnStep::OriginalStep, WaitStep::Rejected(_)) => {}
+            (PushBackStep::OriginalStep, WaitStep::Rejected(_)) => {}
             // An older leader that is out of memory rejects `RETURN`, because it does not know that step.
-            (ReturnStep::Return, WaitStep::Rejected(Rejection::MemoryFull)) => {
-                return self.switch_step(ReturnStep::Cancel);
+            (PushBackStep::Return, WaitStep::Rejected(Rejection::MemoryFull)) => {
+                return self.switch_step(PushBackStep::Cancel);
             }
-            (ReturnStep::Return, _) if is_older => return self.switch_step(ReturnStep::Cancel),
-            (ReturnStep::Push, _) if is_older => return self.switch_step(ReturnStep::PlainPush),
-            (_, WaitStep::Rejected(_)) => return NextAction::Retry,
-            (step, _) if is_full && step != ReturnStep::OriginalStep => return NextAction::Retry,
-            (ReturnStep::Push | ReturnStep::PlainPush, WaitStep::Replied { .. }) if !is_error => {
+            (PushBackStep::Return, _) if is_older => return self.switch_step(PushBackStep::Cancel),
+            (PushBackStep::Push, _) if is_older => {
+                return self.switch_step(PushBackStep::PlainPush);
+            }
+            (_, WaitStep::Rejected(_)) => return PushBackAction::Retry,
+            (step, _) if is_full && step != PushBackStep::OriginalStep => {
+                return PushBackAction::Retry;
+            }
+            (PushBackStep::Push | PushBackStep::PlainPush, WaitStep::Replied { .. })
+                if !is_error =>
+            {
                 self.calls.pop();
-                return if self.calls.is_empty() { NextAction::Done } else { NextAction::SendStep };
+                return if self.calls.is_empty() {
+                    PushBackAction::Done
+                } else {
+                    PushBackAction::SendStep
+                };
             }
-            (ReturnStep::Push | ReturnStep::PlainPush, _) | (_, WaitStep::UnknownOutcome) => {
-                return NextAction::Failed;
+            (PushBackStep::Push | PushBackStep::PlainPush, _) | (_, WaitStep::UnknownOutcome) => {
+                return PushBackAction::Failed;
             }
-            (_, WaitStep::Replied { reply, is_saved }) => {
-                (popped.reply, popped.is_recorded) = (reply, is_saved);
+            (_, WaitStep::Replied { reply, is_recorded }) => {
+                (popped.reply, popped.is_recorded) = (reply, is_recorded);
             }
             // The group's record of the reply has expired, so the gateway holds the only copy.
             (_, WaitStep::RecordMissing) => popped.is_recorded = false,
-            (_, WaitStep::Cancelled | WaitStep::Waiting) => return NextAction::Done,
+            (_, WaitStep::Cancelled | WaitStep::Waiting) => return PushBackAction::Done,
         }
-        if self.begin() { NextAction::SendStep } else { NextAction::Done }
+        if self.begin() { PushBackAction::SendStep } else { PushBackAction::Done }
     }
 
-    const fn switch_step(&mut self, step: ReturnStep) -> NextAction {
+    const fn switch_step(&mut self, step: PushBackStep) -> PushBackAction {
         self.step = step;
-        NextAction::SendStep
+        PushBackAction::SendStep
     }
 }

@@ -17,11 +17,11 @@ use sunstar_base::{ConnectionId, Micros, Slot, Time};
 use sunstar_client as client;
 use sunstar_commands::Command;
 
-use super::handover::release_wait_record;
+use super::pop_delivery::release_wait_record;
 use super::state::{PopDelivery, PushBack};
 use crate::connection::{
-    BlockedCommand, Cancel, Connection, GroupWait, MultiWait, OUTAGE_WAIT_MAX, Pending, PopReply,
-    ReplyMode, SHORT_COMMAND_MAX, Shape, TIMEOUT_REPLY, WaitStep,
+    BlockedCommand, CancelReason, Connection, CrossGroupWait, GroupWait, OUTAGE_WAIT_MAX, Pending,
+    PopReply, ReplyMode, ReplyShape, SHORT_COMMAND_MAX, TIMEOUT_REPLY, WaitStep,
 };
 use crate::context::Context;
 use crate::plan::AccessMode;
@@ -30,13 +30,13 @@ use crate::stats::Timing;
 use crate::tracking::Tracker;
 
 /// Submits a blocking command that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
-/// `may_part`: the gateway takes the wait over if its keys move to different groups.
+/// `may_split`: the gateway takes the wait over if its keys move to different groups.
 pub(crate) fn submit_blocking(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
     slot: Slot,
-    may_part: bool,
+    may_split: bool,
     call: &Rope,
 ) -> Verdict {
     // The command's group would answer with the same error.
@@ -44,7 +44,7 @@ pub(crate) fn submit_blocking(
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
     let wait = new_wait(cx, state, slot, call);
-    begin_wait(cx, state, command, wait, may_part, None)
+    begin_wait(cx, state, command, wait, may_split, None)
 }
 
 /// Like [`submit_blocking`], but queues a client that waits on several groups on one of its keys. `call` pops from that key.
@@ -53,13 +53,13 @@ pub(crate) fn wait_in_key_queue(
     state: &mut Connection,
     command: &'static Command,
     slot: Slot,
-    seat: Vec<u8>,
+    join_request: Vec<u8>,
     call: Vec<u8>,
 ) -> Verdict {
     // Use an unrelated ID, so that cancelling this wait does not release the elements reserved for the client's other
     // waits.
     let wait = GroupWait { slot, id: new_wait_id(cx, state), command: call };
-    begin_wait(cx, state, command, wait, false, Some(seat))
+    begin_wait(cx, state, command, wait, false, Some(join_request))
 }
 
 fn begin_wait(
@@ -70,7 +70,7 @@ fn begin_wait(
     may_split: bool,
     join_request: Option<Vec<u8>>,
 ) -> Verdict {
-    let cancel = cx.is_stopping.then_some(Cancel::Stopping);
+    let cancel = cx.is_stopping.then_some(CancelReason::Stopping);
     let mut blocked = BlockedCommand {
         wait,
         step_ticket: 0,
@@ -83,7 +83,7 @@ fn begin_wait(
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
-    let pending = state.begin_call(command, AccessMode::Exclusive.into(), Shape::Ok, cx.now);
+    let pending = state.begin_call(command, AccessMode::Exclusive.into(), ReplyShape::Ok, cx.now);
     cx.put_in_flight(blocked.step_ticket, pending);
     state.blocking.in_group = Some(Box::new(blocked));
     Verdict::InFlight
@@ -97,7 +97,7 @@ pub(crate) fn new_wait(cx: &mut Context, state: &Connection, slot: Slot, call: &
         Some((name, _)) => format!("{name}/p{:x}", cx.random.u64(..)),
         None => new_wait_id(cx, state),
     };
-    GroupWait { slot, id, command: call.with_flat(<[u8]>::to_vec) }
+    GroupWait { slot, id, command: call.with_bytes(<[u8]>::to_vec) }
 }
 
 pub(crate) fn new_wait_id(cx: &mut Context, state: &Connection) -> String {
@@ -140,9 +140,10 @@ impl PopDelivery {
             return cx.connections.put_back(state);
         }
         if blocked.is_queue_join_rejected(&progress) {
-            progress = WaitStep::Replied { reply: TIMEOUT_REPLY.to_vec().into(), is_saved: false };
+            progress =
+                WaitStep::Replied { reply: TIMEOUT_REPLY.to_vec().into(), is_recorded: false };
         }
-        if let WaitStep::Replied { reply, is_saved: is_kept } = &progress
+        if let WaitStep::Replied { reply, is_recorded: is_kept } = &progress
             && let Some(request) = blocked.takeover_request(reply)
         {
             restart_wait(&mut state, &pending, &request, blocked.has_waited);
@@ -153,15 +154,17 @@ impl PopDelivery {
             return resume_connection(cx, tracker, state);
         }
         // Time spent waiting is neither latency nor idleness.
-        let is_prompt =
-            matches!(progress, WaitStep::Replied { is_saved: false, .. } | WaitStep::Rejected(_));
+        let is_immediate = matches!(
+            progress,
+            WaitStep::Replied { is_recorded: false, .. } | WaitStep::Rejected(_)
+        );
         let elapsed =
-            cx.now.since(if is_prompt && !blocked.has_waited { pending.start } else { cx.now });
+            cx.now.since(if is_immediate && !blocked.has_waited { pending.start } else { cx.now });
         state.client.last_active = cx.now;
         self.answer_blocked(cx, &mut state, pending, *blocked, progress);
         if state.prefetch.is_none() {
-            let when = Timing { end: cx.wall_time(), elapsed };
-            cx.stats.record_completed(&mut state, pending.index, pending.command, when);
+            let timing = Timing { end: cx.wall_time(), elapsed };
+            cx.stats.record_completed(&mut state, pending.index, pending.command, timing);
         }
         resume_connection(cx, tracker, state);
     }
@@ -174,11 +177,14 @@ impl PopDelivery {
         popped: PopReply,
         step: Pending,
     ) {
-        let pending = Pending { access: AccessMode::Exclusive.into(), shape: Shape::Ok, ..step };
+        let pending =
+            Pending { access: AccessMode::Exclusive.into(), shape: ReplyShape::Ok, ..step };
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         if popped.reply.is_empty() {
-            state.hang_up("the outcome of its blocking pop is unknown, so an element may be lost");
+            state.warn_and_close(
+                "the outcome of its blocking pop is unknown, so an element may be lost",
+            );
         }
         if state.is_closing {
             self.abort_wait(cx, &mut state, pending, popped);
@@ -198,8 +204,8 @@ impl PopDelivery {
     ) {
         let mut popped = PopReply { wait, reply: Vec::new().into(), is_recorded: true };
         let error = match (progress, cancel) {
-            (WaitStep::Replied { reply, is_saved }, _) => {
-                (popped.reply, popped.is_recorded) = (reply, is_saved);
+            (WaitStep::Replied { reply, is_recorded }, _) => {
+                (popped.reply, popped.is_recorded) = (reply, is_recorded);
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
             (WaitStep::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
@@ -211,7 +217,7 @@ impl PopDelivery {
             (WaitStep::Waiting | WaitStep::UnknownOutcome | WaitStep::RecordMissing, _) => {
                 return self.abort_wait(cx, state, pending, popped);
             }
-            (_, Some(Cancel::Stopping) | None) => cx
+            (_, Some(CancelReason::Stopping) | None) => cx
                 .redirect(state, popped.wait.slot, AccessMode::Write)
                 .or_else(|| Some(SHUTDOWN_ERROR.to_owned())),
             (_, Some(cancel)) => cancel.error().map(str::to_owned),
@@ -235,14 +241,14 @@ impl PopDelivery {
         if state.input.has_ended && popped.is_recorded {
             return self.abort_wait(cx, state, pending, popped);
         }
-        let is_nothing = *popped.reply == *TIMEOUT_REPLY;
+        let is_null = *popped.reply == *TIMEOUT_REPLY;
         // If an attempt at a cross-group pop finds its element gone, the command continues to wait.
-        let looks_on = is_nothing && state.prefetch.is_some();
+        let keeps_waiting = is_null && state.prefetch.is_some();
         if let Some(prefetch) = &mut state.prefetch {
-            prefetch.is_answered = !looks_on;
+            prefetch.is_answered = !keeps_waiting;
         }
-        if pending.no_reply || is_nothing || popped.reply.starts_with(b"-") {
-            state.complete(pending.index, pending.no_reply || looks_on, |it| {
+        if pending.no_reply || is_null || popped.reply.starts_with(b"-") {
+            state.complete(pending.index, pending.no_reply || keeps_waiting, |it| {
                 write_encoded(&popped.reply, it);
             });
             release_wait_record(cx, &popped);
@@ -318,9 +324,10 @@ impl PopDelivery {
         let is_overdue = |state: &&Connection| {
             let Some(blocked) = &state.blocking.in_group else { return false };
             let waited = cx.now.since(wait_start(cx, blocked));
-            let beyond = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
+            let overtime = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
             state.input.has_ended && waited > cx.settings.command_timeout
-                || beyond.0 > 0 && blocked.wait.timeout().is_some_and(|timeout| beyond > timeout)
+                || overtime.0 > 0
+                    && blocked.wait.timeout().is_some_and(|timeout| overtime > timeout)
         };
         let overdue: Vec<_> = cx.connections.iter().filter(is_overdue).map(|it| it.id).collect();
         for connection in overdue {
@@ -343,8 +350,11 @@ fn restart_wait(state: &mut Connection, pending: &Pending, request: &[u8], has_w
     state.complete(pending.index, true, |_| {});
     state.input.put_back(request);
     state.prefetch = Some(Box::default());
-    state.blocking.cross_group =
-        Some(Box::new(MultiWait { started_at: pending.start, has_waited, ..MultiWait::default() }));
+    state.blocking.cross_group = Some(Box::new(CrossGroupWait {
+        started_at: pending.start,
+        has_waited,
+        ..CrossGroupWait::default()
+    }));
     if pending.no_reply && state.replies.mode == ReplyMode::On {
         state.replies.mode = ReplyMode::Skip;
     }
@@ -362,17 +372,17 @@ fn resume_connection(cx: &mut Context, tracker: &mut Tracker, state: Box<Connect
 }
 
 /// Cancels a connection's wait; returns whether it had one. An element that was popped already is still delivered.
-pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, ending: Cancel) -> bool {
+pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, cancel: CancelReason) -> bool {
     let Some(state) = cx.connections.get_mut(connection) else { return false };
     let mut is_unblocked = false;
     if let Some(wait) = state.blocking.cross_group.as_mut().filter(|it| it.cancel_reason.is_none())
     {
-        (wait.cancel_reason, is_unblocked) = (Some(ending), true);
+        (wait.cancel_reason, is_unblocked) = (Some(cancel), true);
         cx.outbox.runnable.push_back(connection);
     }
     let blocked = state.blocking.in_group.as_mut();
     let Some(blocked) = blocked.filter(|it| it.cancel.is_none()) else { return is_unblocked };
-    blocked.cancel = Some(ending);
+    blocked.cancel = Some(cancel);
     cx.calls.client.hurry(blocked.step_ticket as u64, true);
     true
 }
@@ -382,8 +392,12 @@ fn wait_start(cx: &Context, blocked: &BlockedCommand) -> Time {
 }
 
 /// Cancels the wait of the client with this ID, or of all; returns how many there were.
-pub(crate) fn unblock_clients(cx: &mut Context, client: Option<u64>, ending: Cancel) -> usize {
-    let meant = cx.connections.iter().filter(|it| client.is_none_or(|id| id == it.client.id));
-    let meant: Vec<ConnectionId> = meant.map(|it| it.id).collect();
-    meant.into_iter().filter(|&connection| unblock(cx, connection, ending)).count()
+pub(crate) fn unblock_clients(
+    cx: &mut Context,
+    client: Option<u64>,
+    cancel: CancelReason,
+) -> usize {
+    let selected = cx.connections.iter().filter(|it| client.is_none_or(|id| id == it.client.id));
+    let selected: Vec<ConnectionId> = selected.map(|it| it.id).collect();
+    selected.into_iter().filter(|&connection| unblock(cx, connection, cancel)).count()
 }

@@ -86,15 +86,15 @@ pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let missing = |what, at| format!("ERR {what} '{}' not found", args.text(at));
-    let (guard, tried) = (gateway.acl.acl(), args.iter_from(3).collect::<Vec<_>>());
-    let user = guard.users().get(args.at(2)).ok_or_else(|| missing("User", 2))?;
-    let called = Command::from_args(&tried).ok_or_else(|| missing("Command", 3))?;
-    if !called.arity_ok(tried.len()) {
-        return Err(wrong_arity(called.name).into());
+    let (acl, tried) = (gateway.acl.acl(), args.iter_from(3).collect::<Vec<_>>());
+    let user = acl.users().get(args.at(2)).ok_or_else(|| missing("User", 2))?;
+    let command = Command::from_args(&tried).ok_or_else(|| missing("Command", 3))?;
+    if !command.arity_ok(tried.len()) {
+        return Err(wrong_arity(command.name).into());
     }
-    Ok(match authorize(user, called, &tried) {
+    Ok(match authorize(user, command, &tried) {
         Ok(()) => state.reply_ok(),
-        Err(refusal) => state.reply(|writer| writer.text(&refusal.explanation(user))),
+        Err(denial) => state.reply(|writer| writer.text(&denial.explanation(user))),
     })
 }
 
@@ -116,8 +116,8 @@ pub(super) fn genpass(gateway: &mut Gateway, state: &mut Connection, args: Args<
 pub(super) fn edit_users(gateway: &mut Gateway, state: &mut Connection, edit: Edit) -> Handled {
     gateway.acl.await_users(&mut gateway.cx, state, state.command())?;
     let counts = matches!(edit, Edit::Delete(_));
-    let question = CoreQuery::EditUsers(Box::new((state.audit_identity(), edit)));
-    Ok(gateway.query_all_cores(state, question, move |_, parts, writer| match &parts[0] {
+    let query = CoreQuery::EditUsers(Box::new((state.audit_identity(), edit)));
+    Ok(gateway.query_all_cores(state, query, move |_, parts, writer| match &parts[0] {
         CoreReply::UsersEdited(Err(error)) => writer.error(error),
         CoreReply::UsersEdited(Ok(deleted)) if counts => writer.amount(*deleted),
         _ => writer.ok(),

@@ -4,10 +4,10 @@
 //! of them. The brokers of Pub/Sub carry its command to every gateway, which parses it again.
 
 use sunstar_acl::Users;
-use sunstar_wire::pubsub::{Answer, Request};
+use sunstar_wire::pubsub::{PubSubReply, Request};
 
 use crate::blocking::unblock_clients;
-use crate::connection::{Cancel, Connection, Filter};
+use crate::connection::{CancelReason, Connection, Filter};
 use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict};
@@ -24,8 +24,8 @@ pub(super) fn run_client_query(
     state: &mut Connection,
     args: Args<'_>,
 ) -> Handled {
-    let question = parse_query(args, state.client.id, gateway.acl.acl().users())?;
-    let (format, is_wide) = match &question {
+    let query = parse_query(args, state.client.id, gateway.acl.acl().users())?;
+    let (format, is_global) = match &query {
         CoreQuery::ListClients(_) => (ReplyFormat::ClientList, true),
         // A `KILL` that names no particular client stays on this node, which the operator may mean to drain.
         CoreQuery::Kill(filter) if args.len() == 3 => {
@@ -35,7 +35,7 @@ pub(super) fn run_client_query(
         _ => (ReplyFormat::Count, true),
     };
     let cx = &gateway.cx;
-    if is_wide
+    if is_global
         && state.mode().proxies()
         && cx.view.map.nodes.len() > 1
         && cx.rules.lists_all_clients()
@@ -43,8 +43,8 @@ pub(super) fn run_client_query(
         let batch = Request::Command(state.client.id, &args.to_request()).into();
         return Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format));
     }
-    Ok(gateway.query_all_cores(state, question, move |_, parts, writer| {
-        let mut sum = Answer::default();
+    Ok(gateway.query_all_cores(state, query, move |_, parts, writer| {
+        let mut sum = PubSubReply::default();
         for part in parts {
             if let CoreReply::Clients(answer) = part {
                 sum.add(answer);
@@ -68,37 +68,37 @@ fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, Stri
     if args.len() == 4 && !args.is_word(3, "timeout") && !args.is_word(3, "error") {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned());
     }
-    let ending = if args.is_word(3, "error") { Cancel::Error } else { Cancel::Timeout };
-    Ok(CoreQuery::Unblock(args.integer(2)?.cast_unsigned(), ending))
+    let cancel = if args.is_word(3, "error") { CancelReason::Error } else { CancelReason::Timeout };
+    Ok(CoreQuery::Unblock(args.integer(2)?.cast_unsigned(), cancel))
 }
 
-/// Executes a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. The node of the client `asker` has authorized it.
-pub(super) fn serve_client_query(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> Answer {
-    let question = parse_query(args, asker, gateway.acl.acl().users()).ok();
-    question.map_or_else(Answer::default, |it| handle_client_request(gateway, &it))
+/// Executes a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. The node of the client `caller` has authorized it.
+pub(super) fn serve_client_query(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> PubSubReply {
+    let query = parse_query(args, asker, gateway.acl.acl().users()).ok();
+    query.map_or_else(PubSubReply::default, |it| handle_client_request(gateway, &it))
 }
 
 /// Lists, kills or unblocks this core's clients. A killed client is first sent its pending replies.
-pub(crate) fn handle_client_request(gateway: &mut Gateway, question: &CoreQuery) -> Answer {
-    let (now, cx, mut answer) = (gateway.cx.now, &mut gateway.cx, Answer::default());
+pub(crate) fn handle_client_request(gateway: &mut Gateway, query: &CoreQuery) -> PubSubReply {
+    let (now, cx, mut answer) = (gateway.cx.now, &mut gateway.cx, PubSubReply::default());
     let mut count = 0;
-    match question {
+    match query {
         CoreQuery::ListClients(filter) => {
-            let meant = cx.connections.iter().filter(|it| filter.matches(it, now));
-            let lines = meant.map(|it| {
+            let selected = cx.connections.iter().filter(|it| filter.matches(it, now));
+            let lines = selected.map(|it| {
                 [&it.client.id.to_be_bytes(), it.client_list_line(now).as_bytes()].concat()
             });
             answer.names = lines.collect();
         }
         CoreQuery::Kill(filter) => {
-            let meant = cx.connections.iter().filter(|it| filter.matches(it, now));
-            for client in meant.map(|it| it.id).collect::<Vec<_>>() {
+            let selected = cx.connections.iter().filter(|it| filter.matches(it, now));
+            for client in selected.map(|it| it.id).collect::<Vec<_>>() {
                 gateway.pops.close_client(cx, client);
                 count += 1;
             }
         }
-        CoreQuery::Unblock(id, ending) => count = unblock_clients(cx, Some(*id), *ending),
+        CoreQuery::Unblock(id, cancel) => count = unblock_clients(cx, Some(*id), *cancel),
         _ => {}
     }
-    Answer { count: count.try_into().unwrap_or(u32::MAX), ..answer }
+    PubSubReply { match_count: count.try_into().unwrap_or(u32::MAX), ..answer }
 }

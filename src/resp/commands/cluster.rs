@@ -97,7 +97,7 @@ impl View {
     fn slots_by_node(&self) -> BTreeMap<NodeId, SlotRanges> {
         let mut nodes = BTreeMap::<_, SlotRanges>::new();
         for (first, last, group) in self.map.ranges() {
-            let Some(node) = self.primary(group) else { continue };
+            let Some(node) = self.master_of(group) else { continue };
             let runs = nodes.entry(node).or_default();
             match runs.last_mut() {
                 Some((_, end)) if *end + 1 == first => *end = last,
@@ -109,7 +109,7 @@ impl View {
 
     /// Whether this node knows the address at which each slot is served.
     fn knows_all_masters(&self) -> bool {
-        let address = |group| self.address(self.primary(group)?, 0);
+        let address = |group| self.address(self.master_of(group)?, 0);
         self.map.ranges().into_iter().all(|(_, _, group)| address(group).is_some())
     }
 
@@ -118,7 +118,7 @@ impl View {
         for (first, last, group) in self.map.ranges() {
             shards.slot_ranges.entry(group).or_default().push((first, last));
         }
-        for node in shards.slot_ranges.keys().filter_map(|&group| self.primary(group)) {
+        for node in shards.slot_ranges.keys().filter_map(|&group| self.master_of(group)) {
             *shards.masters.entry(node).or_default() += 1;
         }
         shards
@@ -126,15 +126,16 @@ impl View {
 
     /// Returns a group's master, then its members that are master of no shard. Nodes without a Redis address are skipped.
     fn shown_members(&self, group: GroupId, shards: &Shards) -> Vec<NodeId> {
-        let primary = self.primary(group);
+        let primary = self.master_of(group);
         let info = self.map.group(group);
         let members = self.members(group);
         let is_master = |node| shards.masters.contains_key(&node);
         // redis-py treats a `MOVED` to a replica as a failover, and stops sending keys to the old master. So the
         // group's preferred leader is not listed as a replica if the current master also leads another group.
         let keeps_another = primary.is_some_and(|node| shards.masters[&node] > 1);
-        let heir = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
-        let others = members.iter().copied().filter(|&node| !is_master(node) && Some(node) != heir);
+        let successor = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
+        let others =
+            members.iter().copied().filter(|&node| !is_master(node) && Some(node) != successor);
         let known = |node: &NodeId| self.address(*node, 0).is_some();
         primary.into_iter().chain(others).filter(known).collect()
     }
@@ -184,7 +185,7 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 
 fn shard_node(view: &View, group: GroupId, node: NodeId, listener: usize, writer: &mut Writer<'_>) {
     let (host, port) = view.address(node, listener).expect("filtered");
-    let leads = view.primary(group) == Some(node);
+    let leads = view.master_of(group) == Some(node);
     writer.map(7);
     writer.text_field("id", view.node_name(node));
     writer.field("port").integer(i64::from(port));

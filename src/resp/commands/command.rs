@@ -30,7 +30,7 @@ pub(super) fn info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> H
     let names = requested_names(args)?;
     Ok(state.reply(|writer| {
         writer.list(names, |name, writer| match Command::by_full_name(name) {
-            Some(called) => describe_command(called, writer),
+            Some(command) => describe_command(command, writer),
             None => writer.null_array(),
         });
     }))

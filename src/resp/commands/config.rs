@@ -10,7 +10,7 @@ use sunstar_wire::pubsub::Notifications;
 use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
-use super::config_table::{Changes, Setting, by_name, settings, unusable_settings, value_of};
+use super::config_table::{ConfigChanges, Setting, by_name, invalid_settings, settings, value_of};
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
@@ -42,10 +42,10 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if password.is_some_and(|at| !is_open || !args.at(at + 1).is_empty()) {
         return set_password(gateway, state, args);
     }
-    let Changes { parameters, cluster_settings } =
+    let ConfigChanges { parameters, cluster_settings } =
         parse_changes(gateway, state.client.listener, args)?;
     let query = set_query(gateway, parameters, true);
-    if !can_store(gateway) {
+    if !stores_settings(gateway) {
         set_without_storing(gateway, state, &cluster_settings, query)
     } else if password.is_some() {
         store_and_broadcast(gateway, state, Edit::NoPassword(cluster_settings), query)
@@ -57,7 +57,7 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 }
 
 /// Whether the cluster stores settings. A node may have stored ones before it has learnt the cluster's version.
-fn can_store(gateway: &Gateway) -> bool {
+fn stores_settings(gateway: &Gateway) -> bool {
     gateway.cx.rules.has_settings() || !gateway.cx.stored.is_empty()
 }
 
@@ -68,9 +68,9 @@ fn store_and_broadcast(
     edit: Edit,
     query: CoreQuery,
 ) -> Handled {
-    let verdict = edit_users(gateway, state, edit)?;
+    let status = edit_users(gateway, state, edit)?;
     gateway.broadcasts.unsent.back_mut().expect("it was just asked").next = Some(query);
-    Ok(verdict)
+    Ok(status)
 }
 
 /// `CONFIG SET` before cluster version 5: keyspace event classes are passed between nodes, and the other cluster-wide
@@ -88,12 +88,12 @@ fn set_without_storing(
     if settings().any(differs) {
         return Err(VERSION_TOO_OLD.into());
     }
-    let verdict = gateway.broadcast(state, query);
+    let status = gateway.broadcast(state, query);
     if let Some(text) = named.get(KEYSPACE_EVENTS) {
         let letters = parse_event_classes(text).expect("it was read");
         gateway.pubsub.set_notifications(&mut gateway.cx, &mut gateway.broadcasts, letters);
     }
-    Ok(verdict)
+    Ok(status)
 }
 
 fn set_query(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_local: bool) -> CoreQuery {
@@ -118,7 +118,11 @@ fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -
     edit_users(gateway, state, Edit::Set(DEFAULT_USER.to_vec(), vec![b"resetpass".to_vec(), rule]))
 }
 
-fn parse_changes(gateway: &Gateway, listener: Listener, args: Args<'_>) -> Result<Changes, String> {
+fn parse_changes(
+    gateway: &Gateway,
+    listener: Listener,
+    args: Args<'_>,
+) -> Result<ConfigChanges, String> {
     let mut found = Vec::new();
     for at in (2..args.len()).step_by(2) {
         let known = by_name().find(|(name, _)| args.is_word(at, name));
@@ -130,15 +134,15 @@ fn parse_changes(gateway: &Gateway, listener: Listener, args: Args<'_>) -> Resul
         })?;
         found.push((name, setting, args.text(at + 1)));
     }
-    let failed = |name: &str, why: &str| {
-        format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
+    let failed = |name: &str, reason: &str| {
+        format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
     };
-    let mut changes = Changes::default();
+    let mut changes = ConfigChanges::default();
     for (at, (name, setting, text)) in found.iter().enumerate() {
         if found[..at].iter().any(|(_, other, _)| other.0 == setting.0) {
             return Err(failed(name, "duplicate parameter"));
         }
-        changes.add(gateway, listener, setting, text).map_err(|why| failed(name, &why))?;
+        changes.add(gateway, listener, setting, text).map_err(|reason| failed(name, &reason))?;
     }
     Ok(changes)
 }
@@ -149,13 +153,13 @@ pub(super) fn config_rewrite(
     state: &mut Connection,
     _: Args<'_>,
 ) -> Handled {
-    let Changes { mut parameters, mut cluster_settings } = Changes::default();
+    let ConfigChanges { mut parameters, mut cluster_settings } = ConfigChanges::default();
     for setting @ (name, kind) in settings().filter(|(_, kind)| kind.is_set_locally(gateway)) {
         let value = value_of(gateway, state.client.listener, setting);
         parameters.extend(kind.parameters(&value).unwrap_or_default());
         cluster_settings.set(name, &value);
     }
-    if !can_store(gateway)
+    if !stores_settings(gateway)
         && (!cluster_settings.is_empty() || gateway.pubsub.notifications.classes != 0)
     {
         return Err(VERSION_TOO_OLD.into());
@@ -170,7 +174,7 @@ pub(super) fn config_rewrite(
 /// Applies this version of the cluster's settings. A stored value overrides a node-local one only if it has changed.
 pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &ClusterSettings) {
     let (unusable, mut usable) =
-        (unusable_settings(stored).collect::<Vec<_>>(), ClusterSettings::default());
+        (invalid_settings(stored).collect::<Vec<_>>(), ClusterSettings::default());
     for (name, value) in stored.iter().filter(|(name, _)| unusable.iter().all(|it| it.0 != *name)) {
         usable.set(name, value);
     }
@@ -228,10 +232,10 @@ impl Gateway {
     /// Returns the settings that were made before the cluster supported storing them, and that should be stored now.
     pub fn unstored_settings(&self) -> Option<ClusterSettings> {
         let Notifications { classes, to_all_nodes, .. } = self.pubsub.notifications;
-        if classes == 0 || !can_store(self) || self.cx.stored.get(KEYSPACE_EVENTS).is_some() {
+        if classes == 0 || !stores_settings(self) || self.cx.stored.get(KEYSPACE_EVENTS).is_some() {
             return None;
         }
-        let mut changes = Changes::default();
+        let mut changes = ConfigChanges::default();
         changes.add_events(classes, to_all_nodes);
         Some(changes.cluster_settings)
     }

@@ -60,7 +60,7 @@ pub(super) enum ValueType {
 
 /// The assignments of one `CONFIG SET`. Values that seem unchanged are included, because this node may lag.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct ConfigChanges {
     pub(super) parameters: Vec<(Parameter, i64)>,
     pub(super) cluster_settings: ClusterSettings,
 }
@@ -181,7 +181,7 @@ pub(super) fn by_name() -> impl Iterator<Item = (&'static str, Setting)> {
 ///
 /// # Errors
 /// If `CONFIG SET` would not store it.
-pub fn checked_setting(name: &str, text: &str) -> Result<(&'static str, String), String> {
+pub fn validate_setting(name: &str, text: &str) -> Result<(&'static str, String), String> {
     const SPREAD_EVENTS_SETTING: Setting = &(SPREAD_EVENTS, Cluster(YesNo, "no"));
     let mut all = by_name().chain([(SPREAD_EVENTS, SPREAD_EVENTS_SETTING)]);
     let found = all.find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -190,7 +190,7 @@ pub fn checked_setting(name: &str, text: &str) -> Result<(&'static str, String),
 }
 
 /// Returns the stored settings that nodes ignore because their values are invalid, each with the reason.
-pub fn unusable_settings(stored: &ClusterSettings) -> impl Iterator<Item = (&'static str, String)> {
+pub fn invalid_settings(stored: &ClusterSettings) -> impl Iterator<Item = (&'static str, String)> {
     settings().filter_map(|(name, kind)| {
         let text = stored.get(name)?;
         match kind.normalize(text) {
@@ -198,13 +198,13 @@ pub fn unusable_settings(stored: &ClusterSettings) -> impl Iterator<Item = (&'st
             _ if matches!(kind, KeyspaceEvents) => None,
             Ok(value) if value == text => None,
             Ok(value) => Some((*name, format!("it must be stored as {value}"))),
-            Err(why) => Some((*name, why)),
+            Err(reason) => Some((*name, reason)),
         }
     })
 }
 
-fn yes_no(truth: bool) -> String {
-    if truth { "yes" } else { "no" }.to_owned()
+fn yes_no(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
 }
 
 /// Returns a setting's value as `CONFIG GET` shows it.
@@ -279,7 +279,7 @@ impl SettingKind {
     }
 }
 
-impl Changes {
+impl ConfigChanges {
     /// Adds the changes that give a setting the value `text`, in configuration file syntax.
     pub(super) fn add(
         &mut self,
@@ -421,7 +421,7 @@ mod tests {
             (KEYSPACE_EVENTS, "KA", (KEYSPACE_EVENTS, "g$lshzxetdK")),
             (SPREAD_EVENTS, "YES", (SPREAD_EVENTS, "yes")),
         ] {
-            assert_eq!(checked_setting(name, text), Ok((stored.0, stored.1.to_owned())));
+            assert_eq!(validate_setting(name, text), Ok((stored.0, stored.1.to_owned())));
         }
         for (name, text) in [
             ("maxmemory-samples", "65"),
@@ -430,7 +430,7 @@ mod tests {
             ("requirepass", "secret"),
             ("nosuch", "1"),
         ] {
-            assert!(checked_setting(name, text).is_err(), "{name}");
+            assert!(validate_setting(name, text).is_err(), "{name}");
         }
     }
 
@@ -444,7 +444,7 @@ mod tests {
             for text in texts.split(' ') {
                 let mut stored = plain.clone();
                 stored.set(name, text);
-                let is_unusable = unusable_settings(&stored).next().is_some();
+                let is_unusable = invalid_settings(&stored).next().is_some();
                 assert_eq!(rule(&stored) == rule(&plain), is_unusable, "{name} {text}");
             }
         }

@@ -8,7 +8,7 @@ use sunstar_client::Reply;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{CrossGroupPolicy, ExecReply, Step, Steps};
-use crate::protocol::{Args, BAD_REPLY, CallResult, Executed, Failure, Handled};
+use crate::protocol::{Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -41,10 +41,10 @@ impl MultiStep for SwapDbJob {
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        let in_part =
-            |failure| Failure::partly_executed(Executed::SwappedBelowSlot(step.slot), failure);
+        let partial =
+            |failure| Failure::partly_executed(PartialEffect::SwappedBelowSlot(step.slot), failure);
         let reply =
-            if step.slot == Slot::default() { outcome? } else { outcome.map_err(in_part)? };
+            if step.slot == Slot::default() { outcome? } else { outcome.map_err(partial)? };
         let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(BAD_REPLY) };
         if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
             steps.send(Step { slot, ..step }, self.call.clone(), false);

@@ -36,16 +36,17 @@ pub(crate) struct Script {
 pub(super) fn run_script(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.command().container();
     let script = write_script_call(gateway, state, state.modes.database, command, args)?;
-    let (way, now) = (script.access_mode, gateway.cx.now);
-    if gateway.cx.postponed.pause.is_some_and(|pause| pause.blocks(way == AccessMode::Write, now)) {
+    let (mode, now) = (script.access_mode, gateway.cx.now);
+    if gateway.cx.postponed.pause.is_some_and(|pause| pause.blocks(mode == AccessMode::Write, now))
+    {
         return Ok(gateway.cx.postpone(state));
     }
     let Gateway { router, cx, scripts, .. } = gateway;
     let slots = &mut scripts.key_slots_buffer;
     keys::list_slots(declared_keys(command, args), slots)
-        .map_err(|unfit| cx.reject(state, command, &unfit.text()))?;
+        .map_err(|error| cx.reject(state, command, &error.text()))?;
     let traits = Traits::ANY_KEYS
-        | Traits::READS.only_if(way == AccessMode::Read)
+        | Traits::READS.only_if(mode == AccessMode::Read)
         | Traits::KEYLESS.only_if(slots.is_empty());
     if slots.is_empty() {
         slots.push(cx.keyless_call_slot(state.mode()));
@@ -104,8 +105,8 @@ fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<
     words.join(&b' ')
 }
 
-/// [`write_script_call`] inside `MULTI`, where an error is deferred to the reply to `EXEC`. Also returns the arguments
-/// that follow the head. `None`: the command has to wait.
+/// Like [`write_script_call`], but inside `MULTI`, where an error is deferred to the reply to `EXEC`. Also returns the
+/// arguments that follow the call's prefix. Returns `None` if the command has to wait.
 pub(crate) fn write_queued_script<'a>(
     gateway: &mut Gateway,
     state: &mut Connection,

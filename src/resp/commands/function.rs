@@ -18,7 +18,7 @@ use crate::protocol::{
     Args, EarlyExit, Failure, Refusal, Verdict, WriteFields, patterns, too_many_arguments,
 };
 use crate::routing::{READ_COMMAND, WRITE_COMMAND};
-use crate::scripts::{KnownLibraries, Libraries, LoadedLibrary, Program};
+use crate::scripts::{Libraries, LibrarySnapshot, LoadedLibrary, Program};
 
 pub(super) fn function_by_name(
     gateway: &mut Gateway,
@@ -47,17 +47,17 @@ fn current_libraries(
     };
     match outcome {
         Ok(None) | Err(EarlyExit::Failed(Failure::Refused(Refusal::NoRegistry))) => {}
-        Ok(Some(record)) => known.libraries = adopt_libraries(gateway, state, &record)?,
+        Ok(Some(record)) => known.libraries = update_libraries(gateway, state, &record)?,
         Err(it @ (EarlyExit::Failed(_) | EarlyExit::Answered(_))) => return Err(it),
         Err(EarlyExit::Wait) => {
-            state.libraries = Some(KnownLibraries { are_current: was_idle, ..known });
+            state.libraries = Some(LibrarySnapshot { are_current: was_idle, ..known });
             return Err(EarlyExit::Wait);
         }
     }
     Ok(state.libraries.insert(known).libraries.clone())
 }
 
-fn adopt_libraries(
+fn update_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
     record: &[u8],
@@ -78,7 +78,7 @@ fn with_libraries(
 ) -> Verdict {
     match current_libraries(gateway, state) {
         Ok(libraries) => state.reply(|writer| write(&libraries, writer)),
-        Err(unresolved) => state.wait_or_fail(unresolved),
+        Err(exit) => state.wait_or_fail(exit),
     }
 }
 
@@ -87,11 +87,11 @@ fn client_sends_to_all(cx: &Context, state: &Connection) -> bool {
     !state.mode().proxies() && cx.view.map.nodes.len() > 1
 }
 
-/// Stores the libraries of these sources in the cluster's registry. `how` is `LOAD` or `RESTORE`.
+/// Stores the libraries of these sources in the cluster's registry. `verb` is `LOAD` or `RESTORE`.
 fn store_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
-    how: &[u8],
+    verb: &[u8],
     policy: &str,
     sources: &[Vec<u8>],
 ) -> Verdict {
@@ -102,14 +102,14 @@ fn store_libraries(
     let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();
     let libraries: Vec<_> = match describe_libraries(gateway, state, &sources) {
         Ok(libraries) => libraries.iter().map(encode).collect(),
-        Err(unresolved) => return state.wait_or_fail(unresolved),
+        Err(exit) => return state.wait_or_fail(exit),
     };
     let policy = if policy == "APPEND" && client_sends_to_all(&gateway.cx, state) {
         "ENSURE"
     } else {
         policy
     };
-    let words = [WRITE_COMMAND, how, policy.as_bytes()]
+    let words = [WRITE_COMMAND, verb, policy.as_bytes()]
         .into_iter()
         .chain(libraries.iter().map(Vec::as_slice));
     state.libraries = None;
@@ -146,8 +146,8 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
-    let how: &[u8] = if client_sends_to_all(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
-    gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE_COMMAND, how, args.at(2)])
+    let verb: &[u8] = if client_sends_to_all(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
+    gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE_COMMAND, verb, args.at(2)])
 }
 
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -159,16 +159,17 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     // Without libraries, a flush needs no write, and so works under any cluster version.
     match current_libraries(gateway, state) {
-        Ok(libraries) if libraries.all.is_empty() => state.reply_ok(),
+        Ok(libraries) if libraries.loaded.is_empty() => state.reply_ok(),
         Ok(_) => store_libraries(gateway, state, b"RESTORE", "FLUSH", &[]),
-        Err(unresolved) => state.wait_or_fail(unresolved),
+        Err(exit) => state.wait_or_fail(exit),
     }
 }
 
 pub(super) fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     with_libraries(gateway, state, |libraries, writer| {
-        writer
-            .bulk(&payload::encode_functions(libraries.all.iter().map(|(_, source)| &source[..])));
+        writer.bulk(&payload::encode_functions(
+            libraries.loaded.iter().map(|(_, source)| &source[..]),
+        ));
     })
 }
 
@@ -182,7 +183,7 @@ pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
         writer.text("LUA");
         writer.map(2);
         writer.text("libraries_count");
-        writer.amount(libraries.all.len());
+        writer.amount(libraries.loaded.len());
         writer.text("functions_count");
         writer.amount(libraries.functions.len());
     })
@@ -207,10 +208,10 @@ pub(super) fn function_list(
     }
     let libraries = match current_libraries(gateway, state) {
         Ok(libraries) => libraries,
-        Err(unresolved) => return state.wait_or_fail(unresolved),
+        Err(exit) => return state.wait_or_fail(exit),
     };
     let pattern = pattern.unwrap_or(b"*");
-    match patterns::filter_by_patterns([pattern], &libraries.all, |&(it, _)| &it.name) {
+    match patterns::filter_by_patterns([pattern], &libraries.loaded, |&(it, _)| &it.name) {
         Ok(listed) => state.reply(|writer| {
             writer.array(listed.len());
             for (library, source) in listed {
@@ -250,7 +251,7 @@ fn describe_libraries(
     sources: &[&[u8]],
 ) -> Result<Vec<LoadedLibrary>, EarlyExit> {
     let libraries = gateway.scripts.libraries.clone();
-    let known: BTreeMap<&[u8], _> = libraries.all.iter().map(|it| (&it.1[..], it)).collect();
+    let known: BTreeMap<&[u8], _> = libraries.loaded.iter().map(|it| (&it.1[..], it)).collect();
     let new = || sources.iter().copied().filter(|source| !known.contains_key(source));
     let describing = &mut gateway.scripts.loader;
     if new().any(|source| !describing.results.contains_key(source)) {

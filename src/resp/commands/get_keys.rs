@@ -59,7 +59,9 @@ fn find_keys(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<KeyPositio
             Search::Range | Search::Counted | Search::SortPatterns | Search::Streams => {
                 routed.collect()
             }
-            Search::Keyword(word) => routed.chain(find_after(args, first, word)).take(1).collect(),
+            Search::Keyword(word) => {
+                routed.chain(position_after(args, first, word)).take(1).collect()
+            }
             Search::SortStore => Vec::from_iter(sort_destination(args)),
         };
         let access = command.key_access(row, all);
@@ -89,13 +91,13 @@ fn leading_integer(text: &[u8]) -> Option<usize> {
 }
 
 /// Returns the position after the first occurrence of `word`, searching from `first`.
-fn find_after(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
+fn position_after(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
     (first + 1..args.len()).find(|&at| args.is_word(at - 1, word))
 }
 
 /// Returns the positions of the keys: the first half, rounded down, of the arguments after `STREAMS`.
 fn stream_keys(args: Args<'_>) -> Range<usize> {
-    find_after(args, 1, "STREAMS").map_or(0..0, |first| first..first.midpoint(args.len()))
+    position_after(args, 1, "STREAMS").map_or(0..0, |first| first..first.midpoint(args.len()))
 }
 
 fn sort_destination(args: Args<'_>) -> Option<usize> {

@@ -12,7 +12,7 @@ const COLUMNS_MAX: usize = 80;
 pub(super) fn draw_graph(numbers: &[(u64, String)]) -> String {
     let values = || numbers.iter().map(|(value, _)| *value);
     let (min, max) = (values().min().unwrap_or(0), values().max().unwrap_or(0));
-    let picture = numbers.chunks(COLUMNS_MAX).flat_map(|columns| {
+    let chart = numbers.chunks(COLUMNS_MAX).flat_map(|columns| {
         let labels = columns.iter().map(|(_, label)| label.len()).max().unwrap_or(0);
         (0..GRAPH_HEIGHT + 1 + labels).map(move |line| {
             let column = |(value, label): &(u64, String)| match line.checked_sub(GRAPH_HEIGHT) {
@@ -24,7 +24,7 @@ pub(super) fn draw_graph(numbers: &[(u64, String)]) -> String {
             String::from_utf8(line).expect("labels are plain")
         })
     });
-    picture.collect()
+    chart.collect()
 }
 
 /// Scales `height`, out of `max`, to a zero-based fill level. Each line of the chart has three levels.

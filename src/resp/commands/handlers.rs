@@ -4,7 +4,7 @@ use sunstar_commands::Id;
 
 use super::{
     acl, acl_log, client, client_list, cluster, command, config, connection, databases, eval,
-    function, get_keys, help, info, keyspace, latency, memory, once, pubsub, saving, script,
+    function, get_keys, help, info, keyspace, latency, memory, once, persistence, pubsub, script,
     script_kill, sentinel, server, slow_log, tracking, transaction, watch,
 };
 use crate::connection::Connection;
@@ -20,9 +20,7 @@ pub(crate) trait Handler {
 /// Most handlers are functions, which return a [`Verdict`] or [`Handled`].
 impl<F: Fn(&mut Gateway, &mut Connection, Args<'_>) -> R, R: Into<Handled>> Handler for F {
     fn run(&self, gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-        self(gateway, state, args)
-            .into()
-            .unwrap_or_else(|unresolved| state.wait_or_fail(unresolved))
+        self(gateway, state, args).into().unwrap_or_else(|exit| state.wait_or_fail(exit))
     }
 }
 
@@ -58,7 +56,7 @@ pub(crate) enum ExecutionMode {
 
 #[expect(clippy::too_many_lines, reason = "one arm for each handler")]
 #[inline]
-pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
+pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
     use ExecutionMode::{Exclusive, Immediate, Keyed};
     match id {
         Id::ACL_CAT => Exclusive(&acl::categories),
@@ -74,8 +72,8 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         Id::ACL_WHOAMI => Exclusive(&acl::who_am_i),
         Id::ASKING => Immediate(&cluster::asking),
         Id::AUTH => Exclusive(&connection::auth),
-        Id::BGREWRITEAOF => Immediate(&saving::bgrewriteaof),
-        Id::BGSAVE => Immediate(&saving::bgsave),
+        Id::BGREWRITEAOF => Immediate(&persistence::bgrewriteaof),
+        Id::BGSAVE => Immediate(&persistence::bgsave),
         Id::CLIENT_CACHING => Exclusive(&tracking::caching),
         Id::CLIENT_CAPA => Exclusive(&client::capa),
         Id::CLIENT_GETNAME => Exclusive(&client::get_name),
@@ -134,7 +132,7 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         Id::HELLO => Exclusive(&connection::hello),
         Id::INFO => Exclusive(&info::info),
         Id::KEYS => Immediate(&keyspace::keys),
-        Id::LASTSAVE => Immediate(&saving::last_save),
+        Id::LASTSAVE => Immediate(&persistence::last_save),
         Id::LATENCY_DOCTOR => Exclusive(&latency::doctor),
         Id::LATENCY_GRAPH => Exclusive(&latency::graph),
         Id::LATENCY_HISTOGRAM => Exclusive(&latency::histogram),
@@ -163,10 +161,10 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         Id::RANDOMKEY => Immediate(&keyspace::random_key),
         Id::READONLY => Immediate(&cluster::read_only),
         Id::READWRITE => Immediate(&cluster::read_write),
-        Id::REPLCONF => Exclusive(&saving::replconf),
+        Id::REPLCONF => Exclusive(&persistence::replconf),
         Id::RESET => Exclusive(&connection::reset),
         Id::ROLE => Immediate(&server::role),
-        Id::SAVE | Id::ACL_SAVE => Exclusive(&saving::save),
+        Id::SAVE | Id::ACL_SAVE => Exclusive(&persistence::save),
         Id::SCAN => Immediate(&keyspace::scan),
         Id::SCRIPT_DEBUG => Exclusive(&script::debug),
         Id::SCRIPT_EXISTS => Exclusive(&script::exists),
@@ -186,10 +184,10 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
         Id::SLOWLOG_LEN => Exclusive(&slow_log::slow_log_len),
         Id::SLOWLOG_RESET => Exclusive(&CoreQuery::ResetSlowLog),
         Id::SWAPDB => Exclusive(&databases::swap_db),
-        Id::SYNC => Exclusive(&saving::sync),
+        Id::SYNC => Exclusive(&persistence::sync),
         Id::TIME => Immediate(&server::time),
         Id::UNWATCH => Immediate(&watch::unwatch),
-        Id::WAIT | Id::WAITAOF => Immediate(&saving::wait),
+        Id::WAIT | Id::WAITAOF => Immediate(&persistence::wait),
         Id::WATCH => Immediate(&watch::watch),
         // A container without a subcommand is rejected for its arity, so only its `HELP` runs.
         Id::ACL | Id::ACL_HELP => Exclusive(&Help(help::ACL_HELP)),
@@ -231,5 +229,5 @@ pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
 }
 
 fn keyed_subcommand(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    gateway.router.keyed_subcommand(&mut gateway.cx, state, args)
+    gateway.router.run_keyed_subcommand(&mut gateway.cx, state, args)
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
 
-use super::queries::{count_all_keys, sum_of_keys};
+use super::cluster_queries::{count_all_keys, sum_key_counts};
 use crate::connection::Connection;
 use crate::context::{Context, CoreQuery, CoreReply, sum_reports};
 use crate::gateway::Gateway;
@@ -57,11 +57,11 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let shown: Vec<_> = SECTIONS.iter().filter(|(name, _)| is_shown(name)).collect();
     let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
     let is_sentinel =
-        listener.redis_mode.proxies() && state.client.sentinel_usage.is_for_sentinel();
+        listener.redis_mode.proxies() && state.client.sentinel_usage.is_sentinel_client();
     let wants_all_keys = listener.redis_mode.proxies() && is_shown("Keyspace");
-    let verdict = gateway.query_all_cores(state, CoreQuery::Stats, move |cx, parts, writer| {
+    let status = gateway.query_all_cores(state, CoreQuery::Stats, move |cx, parts, writer| {
         let all_keys = match parts.last() {
-            Some(CoreReply::ClusterWide(answer)) => Some(sum_of_keys(answer)),
+            Some(CoreReply::ClusterWide(answer)) => Some(sum_key_counts(answer)),
             _ => None,
         };
         let report = StatsReport { scripts, ..sum_reports(parts) };
@@ -76,7 +76,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if wants_all_keys {
         count_all_keys(gateway, state.client.id);
     }
-    verdict
+    status
 }
 
 struct SectionText(String);
@@ -131,8 +131,8 @@ fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Sec
     text.put("pubsub_clients", report.pubsub.clients);
     text.put("watching_clients", watching);
     text.put("total_watched_keys", watched);
-    text.put("total_blocking_keys", report.blocking_counts.keys.len());
-    text.put("total_blocking_keys_on_nokey", report.blocking_counts.streams.len());
+    text.put("total_blocking_keys", report.blocking_counts.key_hashes.len());
+    text.put("total_blocking_keys_on_nokey", report.blocking_counts.stream_hashes.len());
     text.put_zeros("clients_in_timeout_table");
 }
 
@@ -157,8 +157,8 @@ fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Sect
     let policy = cx.stored.get("maxmemory-policy").unwrap_or("noeviction");
     text.put("maxmemory_policy", policy);
     text.put("mem_fragmentation_ratio", format_ratio(resident, used));
-    let beside = i128::from(resident) - i128::from(used);
-    text.put("mem_fragmentation_bytes", beside);
+    let overhead = i128::from(resident) - i128::from(used);
+    text.put("mem_fragmentation_bytes", overhead);
     text.put("mem_clients_normal", report.client_bytes);
     let [scripts, libraries, functions] = report.scripts;
     text.put("number_of_cached_scripts", scripts);
@@ -295,8 +295,8 @@ fn replication_section(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &m
 }
 
 fn cpu_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let figures = &cx.view.stats;
-    for (name, micros) in [("sys", figures.cpu_system.0), ("user", figures.cpu_user.0)] {
+    let stats = &cx.view.stats;
+    for (name, micros) in [("sys", stats.cpu_system.0), ("user", stats.cpu_user.0)] {
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
         text.put(format!("used_cpu_{name}"), format!("{seconds}.{rest:06}"));
     }
@@ -322,8 +322,8 @@ fn error_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText
 
 /// The section `Latencystats`. Each percentile is at most an eighth too high.
 fn latency_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    for (name, figures) in report.statistics.used_commands() {
-        let Some(histogram) = &figures.histogram else { continue };
+    for (name, counters) in report.statistics.used_commands() {
+        let Some(histogram) = &counters.histogram else { continue };
         let [half, most, nearly_all] = [500, 990, 999].map(|share| histogram.within(share));
         let percentiles = format!("p50={half}.000,p99={most}.000,p99.9={nearly_all}.000");
         text.put(format!("latency_percentiles_usec_{name}"), percentiles);
@@ -334,12 +334,9 @@ fn cluster_section(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut Secti
     text.put("cluster_enabled", u8::from(!listener.redis_mode.proxies()));
 }
 
-fn keyspace_section(
-    InfoInputs { key_counts: figures, .. }: InfoInputs<'_>,
-    text: &mut SectionText,
-) {
-    let (mean, mut sizes) = (figures.ttl_sum_ms / figures.expiring_keys.max(1), figures.databases);
-    sizes[0] = sizes.iter().fold((figures.keys, figures.expiring_keys), |rest, size| {
+fn keyspace_section(InfoInputs { key_counts: counts, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    let (mean, mut sizes) = (counts.ttl_sum_ms / counts.expiring_keys.max(1), counts.databases);
+    sizes[0] = sizes.iter().fold((counts.keys, counts.expiring_keys), |rest, size| {
         (rest.0.saturating_sub(size.0), rest.1.saturating_sub(size.1))
     });
     for (database, (keys, expiring)) in sizes.into_iter().enumerate().filter(|(_, size)| size.0 > 0)

@@ -17,7 +17,8 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Traits, Work};
 use crate::protocol::{
-    Args, BAD_REPLY, CallResult, Executed, Failure, Handled, Refusal, Rope, SharedBytes, Verdict,
+    Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect, Refusal, Rope, SharedBytes,
+    Verdict,
 };
 use crate::routing::{MultiStep, NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
 
@@ -98,14 +99,14 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let cursor = sunstar_commands::cursor::parse_strict(args.at(1)).ok_or("ERR invalid cursor")?;
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).expect("less than there are slots");
     // A cursor that this server never returned may have any bits set.
-    let place = (cursor >> CURSOR_SLOT_BITS & u64::from(u32::MAX)).cast_signed();
+    let position = (cursor >> CURSOR_SLOT_BITS & u64::from(u32::MAX)).cast_signed();
     let words: Vec<Vec<u8>> = args.iter_from(2).map(<[u8]>::to_vec).collect();
     let count = (2..args.len()).find(|&at| args.is_word(at, "count"));
     let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
     let count_hint = Some(usize::try_from(count).unwrap_or(0));
     let job = Scan { options: words.clone(), count_hint, ..Scan::default() };
     Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        steps.scan_keys_from(slot, place, &words);
+        steps.scan_keys_from(slot, position, &words);
     }))
 }
 
@@ -189,8 +190,8 @@ impl MultiStep for DbSize {
 
 pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let start_slot = gateway.cx.random.u16(..SLOT_COUNT);
-    let key_choice = gateway.cx.random.u32(..);
-    let search = RandomKey { start_slot, key_choice, has_wrapped: false, key: None };
+    let key_seed = gateway.cx.random.u32(..);
+    let search = RandomKey { start_slot, key_seed, has_wrapped: false, key: None };
     let job = ReadAhead::new(search, ReadAheadWindow::Growing);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         // This node may serve no slot from `start_slot` on.
@@ -203,7 +204,7 @@ pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Ar
 #[derive(Debug)]
 struct RandomKey {
     start_slot: u16,
-    key_choice: u32,
+    key_seed: u32,
     /// The search has wrapped around from the last slot to the first.
     has_wrapped: bool,
     key: Option<SharedBytes>,
@@ -233,7 +234,7 @@ impl MultiStep for RandomKey {
             Ok(Token::Null) => self.search_from(step.slot.number() + 1, steps),
             Ok(Token::Bulk(_)) => self.key = Some(reply),
             _ => {
-                let (page, number) = (ScanPage::read(&reply)?, self.key_choice.to_string());
+                let (page, number) = (ScanPage::read(&reply)?, self.key_seed.to_string());
                 match page.slots()?.first() {
                     Some(&slot) => {
                         steps.read(Step { slot, tag: NO_PREFETCH_TAG }, ["RANDOMSLOT", &number]);
@@ -312,7 +313,7 @@ impl MultiStep for Flush {
         Some(match self.error.take() {
             None => ExecReply::ok(),
             Some(it) if self.has_flushed => {
-                ExecReply::Error(Failure::partly_executed(Executed::SomeFlushed, it))
+                ExecReply::Error(Failure::partly_executed(PartialEffect::SomeFlushed, it))
             }
             Some(it) => ExecReply::Error(it),
         })
@@ -344,6 +345,6 @@ fn read_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[
         &mut gateway.cx,
         state,
         command,
-        Work::single(call, vec![slot], traits),
+        Work::from_call(call, vec![slot], traits),
     )
 }

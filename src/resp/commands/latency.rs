@@ -87,13 +87,13 @@ pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Arg
             wanted.is_empty() || wanted.iter().any(|own| own == name || own == command)
         };
         let shown = statistics.used_commands().filter(|(name, _)| is_wanted(name));
-        let shown =
-            shown.filter_map(|(name, figures)| Some((name, figures, figures.histogram.as_ref()?)));
+        let shown = shown
+            .filter_map(|(name, counters)| Some((name, counters, counters.histogram.as_ref()?)));
         let shown: Vec<_> = shown.collect();
         writer.map(shown.len());
-        for (name, figures, histogram) in shown {
+        for (name, counters, histogram) in shown {
             writer.field(name).map(2);
-            writer.field("calls").integer(figures.calls.cast_signed());
+            writer.field("calls").integer(counters.calls.cast_signed());
             let doublings = histogram.doublings();
             writer.field("histogram_usec").map(doublings.len());
             for (micros, calls) in doublings {

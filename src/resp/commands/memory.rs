@@ -14,7 +14,7 @@ const WARNING_PERCENT: u64 = 90;
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let (used, max) = (gateway.cx.view.stats.state_bytes, gateway.cx.memory_max());
     let percent = used.saturating_mul(100) / max.max(1);
-    let verdict = if percent >= WARNING_PERCENT && Eviction::of(&gateway.cx.stored).is_some() {
+    let advice = if percent >= WARNING_PERCENT && Eviction::of(&gateway.cx.stored).is_some() {
         "keys are evicted when it is full (maxmemory-policy)"
     } else if percent >= WARNING_PERCENT {
         "writes are refused when it is full: delete keys, or allow more (--memory, maxmemory)"
@@ -22,7 +22,7 @@ pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
         "that is no problem"
     };
     let text = format!(
-        "Keys, values and sessions take {used} bytes, {percent} % of what they may: {verdict}.\n"
+        "Keys, values and sessions take {used} bytes, {percent} % of what they may: {advice}.\n"
     );
     state.reply(|writer| writer.verbatim(&text))
 }
@@ -37,9 +37,9 @@ pub(super) fn malloc_stats(_: &mut Gateway, state: &mut Connection, _: Args<'_>)
 pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.query_all_cores(state, CoreQuery::Stats, |cx, parts, writer| {
         let report = sum_reports(parts);
-        let (figures, resident) = (&report.node_stats, cx.view.stats.resident_bytes);
-        let (used, peak) = (figures.state_bytes, report.peak_bytes.max(figures.state_bytes));
-        let data = used.saturating_sub(figures.working_bytes);
+        let (stats, resident) = (&report.node_stats, cx.view.stats.resident_bytes);
+        let (used, peak) = (stats.state_bytes, report.peak_bytes.max(stats.state_bytes));
+        let data = used.saturating_sub(stats.working_bytes);
         let amounts = [
             ("peak.allocated", peak),
             ("total.allocated", used),
@@ -52,8 +52,8 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
             ("lua.caches", 0),
             ("functions.caches", 0),
             ("overhead.total", used - data),
-            ("keys.count", figures.keys),
-            ("keys.bytes-per-key", used / figures.replica_keys.max(1)),
+            ("keys.count", stats.keys),
+            ("keys.bytes-per-key", used / stats.replica_keys.max(1)),
             ("dataset.bytes", data),
             ("allocator.allocated", used),
             ("allocator.active", resident),

@@ -9,7 +9,7 @@ use sunstar_base::scope::Scope;
 use sunstar_commands::{Command, Flags};
 
 use super::eval::write_script_call;
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::context::{build_call, write_call_prefix};
 use crate::gateway::Gateway;
 use crate::plan::{Route, Traits, WaitSite, Work};
@@ -29,7 +29,7 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     Ok(if plan.route == Route::Wait(WaitSite::Gateway) {
         router.advance_wait(cx, state, &BlockingCommand::parse_once(state, inner, args))
     } else {
-        router.begin_work(cx, state, command, Shape::Raw, plan, work)
+        router.begin_work(cx, state, command, ReplyShape::Raw, plan, work)
     })
 }
 
@@ -47,8 +47,8 @@ fn validate_inner_command(
         return Err(wrong_arity(inner.name));
     }
     // For a write to the whole keyspace, only a cross-group commit can store the reply that `ONCE` needs for retries.
-    let is_wide = inner.has(Flags::KEYSPACE) && !inner.is_read();
-    let is_committed = is_wide && gateway.router.policy.is_atomic(state.mode());
+    let writes_keyspace = inner.has(Flags::KEYSPACE) && !inner.is_read();
+    let is_committed = writes_keyspace && gateway.router.policy.is_atomic(state.mode());
     if !(inner.id.is_keyed() || inner.runs_script() || is_committed) {
         return Err("ERR Command not allowed inside ONCE".to_owned());
     }
@@ -86,7 +86,7 @@ fn build_once_work(
         | Traits::from_command(inner, own) & (Traits::ANY_KEYS | Traits::BLOCKS | Traits::KEYSPACE)
         | Traits::from_slots(inner, own, &slots[1..]);
     let primary_slot = Some(slots[0]);
-    let work = Work::single(build_call(call, rest), slots, traits).with_source(source);
+    let work = Work::from_call(build_call(call, rest), slots, traits).with_source(source);
     Ok(Work { primary_slot, ..work })
 }
 
@@ -95,6 +95,6 @@ pub(super) fn open_session(gateway: &mut Gateway, state: &mut Connection, _: Arg
     let command = state.command().container();
     let slot = gateway.cx.keyless_call_slot(state.mode());
     let traits = Traits::KEYLESS | Traits::DIRECT;
-    let work = Work::single(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
+    let work = Work::from_call(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
     gateway.router.execute_work(&mut gateway.cx, state, command, work)
 }

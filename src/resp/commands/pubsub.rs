@@ -1,7 +1,7 @@
 //! `PUBLISH`, `PUBSUB`, and the three kinds of `SUBSCRIBE` and `UNSUBSCRIBE`.
 
 use sunstar_commands::Id;
-use sunstar_wire::pubsub::{Audience, Kind, Request};
+use sunstar_wire::pubsub::{Kind, Recipients, Request};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
@@ -11,11 +11,11 @@ use crate::pubsub::{ReplyFormat, UNSUBSCRIBE_NAMES, route_shard_channels};
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     // Hold the message behind commands in flight, because subscribers must see the publisher's earlier writes.
     let is_held = !state.all_answered() && !state.is_exclusive();
-    if is_held && !gateway.pubsub.may_defer(state, args.size()) {
+    if is_held && !gateway.pubsub.may_defer_publish(state, args.size()) {
         return Ok(Verdict::Wait);
     }
-    let (kind, audience) = if state.command().id == Id::PUBLISH {
-        (Kind::Channel, Audience::Cluster)
+    let (kind, recipients) = if state.command().id == Id::PUBLISH {
+        (Kind::Channel, Recipients::Cluster)
     } else {
         (Kind::Shard, route_shard_channels(&mut gateway.cx, state, args.iter_from(1).take(1))?)
     };
@@ -25,9 +25,9 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
     }
     let batch = Request::Publish(kind, args.at(1), args.at(2)).into();
     if is_held {
-        return Ok(state.hold_message(audience, batch, gateway.cx.now));
+        return Ok(state.hold_message(recipients, batch, gateway.cx.now));
     }
-    Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, audience, batch, ReplyFormat::Count))
+    Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, recipients, batch, ReplyFormat::Count))
 }
 
 /// The subcommands of `PUBSUB`.
@@ -39,7 +39,7 @@ pub(super) fn pubsub_query(
     let kind = subscription_kind(state);
     let (batch, format) = match state.command().id {
         Id::PUBSUB_NUMPAT => {
-            (Request::List(Kind::Pattern, b"*").into(), ReplyFormat::NumberOfNames)
+            (Request::ListChannels(Kind::Pattern, b"*").into(), ReplyFormat::NumberOfNames)
         }
         Id::PUBSUB_NUMSUB | Id::PUBSUB_SHARDNUMSUB => (
             args.iter_from(2).map(|channel| Request::CountSubscribers(kind, channel)).collect(),
@@ -47,7 +47,7 @@ pub(super) fn pubsub_query(
         ),
         _ => {
             args.check_max_count(3)?;
-            (Request::List(kind, args.get(2).unwrap_or(b"*")).into(), ReplyFormat::Names)
+            (Request::ListChannels(kind, args.get(2).unwrap_or(b"*")).into(), ReplyFormat::Names)
         }
     };
     Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format))

@@ -76,7 +76,7 @@ pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         Err(EarlyExit::Failed(Failure::Refused(Refusal::NoScript))) => {
             state.fail("NOSCRIPT No matching script.")
         }
-        Err(unresolved) => state.wait_or_fail(unresolved),
+        Err(exit) => state.wait_or_fail(exit),
     }
 }
 
@@ -86,7 +86,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     match gateway.router.fetch_from_registry(&mut gateway.cx, state, &[WRITE_COMMAND, b"FORGET"]) {
         Ok(_) => gateway.broadcast(state, CoreQuery::FlushScripts),
-        Err(unresolved) => state.wait_or_fail(unresolved),
+        Err(exit) => state.wait_or_fail(exit),
     }
 }
 

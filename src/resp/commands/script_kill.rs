@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
-use sunstar_wire::pubsub::{Answer, Request};
+use sunstar_wire::pubsub::{PubSubReply, Request};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
@@ -37,34 +37,34 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         return query_stopped_scripts(gateway, state, gateway.cx.now);
     }
     let prefetch = state.prefetch.get_or_insert_default();
-    let began = *prefetch.started_at.get_or_insert(cx.now);
+    let start = *prefetch.started_at.get_or_insert(cx.now);
     match prefetch.query_response.take() {
         Some(answer) if answer.names.contains(KILLED) => state.reply_ok(),
-        Some(answer) if answer.count == 0 => query_stopped_scripts(gateway, state, began),
+        Some(answer) if answer.match_count == 0 => query_stopped_scripts(gateway, state, start),
         Some(_) => cx.postpone_briefly(state),
         None => {
-            let command = encode_request(["SCRIPT", "STOP", "SINCE", &began.0.to_string()]);
+            let command = encode_request(["SCRIPT", "STOP", "SINCE", &start.0.to_string()]);
             gateway.pubsub.prefetch(cx, state, Request::Command(state.client.id, &command).into())
         }
     }
 }
 
-/// Executes `SCRIPT STOP SINCE time` on this core, for the `KILL` that `asker` began at `time`. The response's count is
-/// 1 if an older script is still running here.
-pub(super) fn serve_kill(gateway: &Gateway, asker: u64, args: Args<'_>) -> Answer {
-    let (cx, runaways) = (&gateway.cx, &gateway.router.coordination.script_killer);
+/// Executes `SCRIPT STOP SINCE time` on this core, for the `KILL` that `caller` began at `time`. The response's count
+/// is 1 if an older script is still running here.
+pub(super) fn serve_kill(gateway: &Gateway, caller: u64, args: Args<'_>) -> PubSubReply {
+    let (cx, killer) = (&gateway.cx, &gateway.router.coordination.script_killer);
     let Some(time) = args.get(3).and_then(|it| str::from_utf8(it).ok()?.parse().ok()) else {
-        return Answer::default();
+        return PubSubReply::default();
     };
-    let began = runaways.kill_received_at((asker, time), cx.now);
+    let start = killer.kill_received_at((caller, time), cx.now);
     let threshold_ms = cx.stored.get(BUSY_THRESHOLD).unwrap_or(BUSY_THRESHOLD_MS).parse::<u64>();
     // As in Redis, a threshold of 0 means that no script is killed.
     if let Ok(threshold_ms @ 1..) = threshold_ms {
-        runaways.request_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
+        killer.request_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
     }
-    Answer {
-        count: gateway.router.has_script_from(cx, began).into(),
-        names: runaways.has_stopped_since(began).then(|| KILLED.to_vec()).into_iter().collect(),
+    PubSubReply {
+        match_count: gateway.router.has_script_from(cx, start).into(),
+        names: killer.has_stopped_since(start).then(|| KILLED.to_vec()).into_iter().collect(),
         is_partial: false,
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_wire::resp::Writer;
 
-use super::queries::share_master_names;
+use super::cluster_queries::share_master_names;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::{Listener, MASTER_NAMES_SETTING, SentinelEvent, host_and_port};
-use crate::node_wide::master_of;
+use crate::node_wide::choose_master;
 use crate::protocol::{Args, Verdict, WriteFields};
 use crate::pubsub::announce_to_subscribers;
 
@@ -21,8 +21,8 @@ const NO_PLAIN_LISTENER: &str =
 pub(super) const DEFAULT_MASTER_NAME: &str = "mymaster";
 
 /// The node to name as the master, with its address for this listener's clients.
-fn master_for(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
-    let node = master_of(cx)?;
+fn master_and_address(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
+    let node = choose_master(cx)?;
     Some((node, cx.view.plain_address(node, cx.listeners.plain_position(listener))?))
 }
 
@@ -58,7 +58,9 @@ pub(super) fn master_addr(
     args: Args<'_>,
 ) -> Verdict {
     sentinel_reply(gateway, state, &[&args.text(2)], |cx, listener, writer| {
-        let Some((_, (host, port))) = master_for(cx, listener) else { return writer.null_array() };
+        let Some((_, (host, port))) = master_and_address(cx, listener) else {
+            return writer.null_array();
+        };
         writer.texts([host, &port.to_string()]);
     })
 }
@@ -86,12 +88,13 @@ pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
 /// `SENTINEL REPLICAS`: every node but the master. Without a master it lists none, so clients ask the next Sentinel.
 pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     sentinel_reply(gateway, state, &[&args.text(2)], |cx, listener, writer| {
-        let Some((master, (master_host, master_port))) = master_for(cx, listener) else {
+        let Some((master, (master_host, master_port))) = master_and_address(cx, listener) else {
             return writer.array(0);
         };
         writer.list(other_nodes(cx, listener, master), |(node, address @ (host, port)), writer| {
-            let is_unfit = node == cx.view.node && (cx.health.loading.is_some() || cx.is_stopping);
-            let is_up = cx.view.nodes[&node].is_up && !is_unfit;
+            let is_unavailable =
+                node == cx.view.node && (cx.health.loading.is_some() || cx.is_stopping);
+            let is_up = cx.view.nodes[&node].is_up && !is_unavailable;
             let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
             let more = [
                 ("role-reported", "slave"),
@@ -138,19 +141,19 @@ pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 
 /// Notifies subscribers of nodes that went up or down, under every master name that they may be using.
 pub(crate) fn announce_changes(gateway: &mut Gateway) {
-    let Some(news) = gateway.sentinel.take_announcement(&gateway.cx) else { return };
-    let asked: Vec<String> = gateway.sentinel.master_names.iter().cloned().collect();
+    let Some(update) = gateway.sentinel.take_announcement(&gateway.cx) else { return };
+    let master_names: Vec<String> = gateway.sentinel.master_names.iter().cloned().collect();
     let names: BTreeSet<String> =
-        listed_names(&gateway.cx).map(str::to_owned).chain(asked.iter().cloned()).collect();
-    for (event, addresses) in &news.events {
+        listed_names(&gateway.cx).map(str::to_owned).chain(master_names.iter().cloned()).collect();
+    for (event, addresses) in &update.events {
         announce_to_subscribers(
             &mut gateway.cx,
             event.channel(),
-            !asked.is_empty(),
+            !master_names.is_empty(),
             |cx, listener| {
                 let position = cx.listeners.plain_position(listener);
                 let (host, port) = host_and_port(addresses, position).unwrap_or_default();
-                let master = cx.view.plain_address(news.master, position).unwrap_or_default();
+                let master = cx.view.plain_address(update.master, position).unwrap_or_default();
                 let master = format!("{} {}", master.0, master.1);
                 let message = |name| match event {
                     SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
@@ -160,8 +163,8 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
             },
         );
     }
-    if news.has_new_node && gateway.cx.settings.core == 0 {
-        share_master_names(gateway, &asked);
+    if update.has_new_node && gateway.cx.settings.core == 0 {
+        share_master_names(gateway, &master_names);
     }
 }
 
@@ -178,7 +181,7 @@ fn other_nodes(
 
 /// Describes the master. If no master is known, this node describes itself, as down.
 fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Writer<'_>) {
-    let (own, named) = (cx.view.node, master_for(cx, listener));
+    let (own, named) = (cx.view.node, master_and_address(cx, listener));
     let (node, address) =
         named.unwrap_or_else(|| (own, cx.view.plain_address(own, 0).unwrap_or_default()));
     let flags = if named.is_some() { "master" } else { "s_down,o_down,master" };

@@ -20,13 +20,13 @@ struct Argument {
     name: &'static str,
     /// The word in capitals that the argument begins with.
     token: Option<&'static str>,
-    kind: Kind,
+    kind: ArgumentKind,
     is_optional: bool,
     is_repeated: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Kind {
+enum ArgumentKind {
     /// A literal keyword without a value, such as `NX`.
     Token,
     Value,
@@ -44,7 +44,7 @@ pub(super) fn write_arguments(command: &Command, writer: &mut Writer<'_>) {
 
 fn arguments_of(&Command { mut synopsis, .. }: &Command) -> Vec<Argument> {
     match parse_group(&mut synopsis) {
-        Argument { name: "", kind: Kind::Block(all), .. } => all,
+        Argument { name: "", kind: ArgumentKind::Block(all), .. } => all,
         one => vec![one],
     }
 }
@@ -58,7 +58,8 @@ impl Argument {
         let is_key = self.kind_name() == "key";
         let optional = [is_key, token.is_some(), !flags.is_empty()];
         writer.map(3 + optional.iter().filter(|is| **is).count());
-        let name = if *kind == Kind::Token { name.to_ascii_lowercase() } else { name.to_owned() };
+        let name =
+            if *kind == ArgumentKind::Token { name.to_ascii_lowercase() } else { name.to_owned() };
         writer.text_field("name", &name);
         writer.text_field("type", self.kind_name());
         if is_key {
@@ -71,26 +72,29 @@ impl Argument {
             writer.field("flags").simple_set(&flags);
         }
         match kind {
-            Kind::Token | Kind::Value => writer.text_field("display_text", &name),
-            Kind::Block(all) | Kind::OneOf(all) => {
+            ArgumentKind::Token | ArgumentKind::Value => writer.text_field("display_text", &name),
+            ArgumentKind::Block(all) | ArgumentKind::OneOf(all) => {
                 writer.field("arguments").list(all, |it, writer| it.write(specs, writer));
             }
         }
     }
 
     fn from_word(word: &'static str) -> Self {
-        let (token, kind) =
-            if is_token(word) { (Some(word), Kind::Token) } else { (None, Kind::Value) };
+        let (token, kind) = if is_token(word) {
+            (Some(word), ArgumentKind::Token)
+        } else {
+            (None, ArgumentKind::Value)
+        };
         Self { name: word, token, kind, is_optional: false, is_repeated: false }
     }
 
     /// The argument's type, as Redis names it.
     fn kind_name(&self) -> &'static str {
         match self.kind {
-            Kind::Token => "pure-token",
-            Kind::Block(_) => "block",
-            Kind::OneOf(_) => "oneof",
-            Kind::Value => type_of_value(self.name),
+            ArgumentKind::Token => "pure-token",
+            ArgumentKind::Block(_) => "block",
+            ArgumentKind::OneOf(_) => "oneof",
+            ArgumentKind::Value => type_of_value(self.name),
         }
     }
 }
@@ -147,7 +151,7 @@ fn parse_group(line: &mut &'static str) -> Argument {
     if all.len() == 1 {
         return all.remove(0);
     }
-    let kind = if is_choice { Kind::OneOf(all) } else { Kind::Block(all) };
+    let kind = if is_choice { ArgumentKind::OneOf(all) } else { ArgumentKind::Block(all) };
     Argument { name, token: None, kind, is_optional: false, is_repeated: false }
 }
 
@@ -174,13 +178,13 @@ mod tests {
     /// Returns the minimum number of arguments, and whether there may be more.
     fn min_arity(argument: &Argument) -> (usize, bool) {
         let (least, is_open) = match &argument.kind {
-            Kind::Token => (0, false),
-            Kind::Value => (1, false),
-            Kind::Block(all) => (
+            ArgumentKind::Token => (0, false),
+            ArgumentKind::Value => (1, false),
+            ArgumentKind::Block(all) => (
                 all.iter().map(|part| min_arity(part).0).sum(),
                 all.iter().any(|part| min_arity(part).1),
             ),
-            Kind::OneOf(all) => (
+            ArgumentKind::OneOf(all) => (
                 all.iter().map(|part| min_arity(part).0).min().expect("some to choose from"),
                 all.iter().any(|part| min_arity(part).1),
             ),
@@ -192,18 +196,18 @@ mod tests {
 
     fn has_key(argument: &Argument) -> bool {
         match &argument.kind {
-            Kind::Block(all) | Kind::OneOf(all) => all.iter().any(has_key),
-            Kind::Token | Kind::Value => argument.kind_name() == "key",
+            ArgumentKind::Block(all) | ArgumentKind::OneOf(all) => all.iter().any(has_key),
+            ArgumentKind::Token | ArgumentKind::Value => argument.kind_name() == "key",
         }
     }
 
     #[test]
     fn synopses_agree_with_arities() {
         let mut wrong = Vec::new();
-        for called in Command::all_with_subcommands() {
-            let names = 1 + usize::from(called.is_subcommand());
-            let arguments = arguments_of(called);
-            if arguments.is_empty() && called.is_container() {
+        for command in Command::all_with_subcommands() {
+            let names = 1 + usize::from(command.is_subcommand());
+            let arguments = arguments_of(command);
+            if arguments.is_empty() && command.is_container() {
                 continue;
             }
             let counts: Vec<_> = arguments.iter().map(min_arity).collect();
@@ -211,12 +215,12 @@ mod tests {
             let is_open = counts.iter().any(|(_, is_open)| *is_open);
             let least = i32::try_from(least).expect("a few");
             // `QUIT` ignores any arguments.
-            let is_open = is_open || called.id == Id::QUIT;
+            let is_open = is_open || command.id == Id::QUIT;
             let arity = if is_open { -least } else { least };
-            if called.arity != arity {
-                wrong.push(format!("{called:?}: {arity}, not {}", called.arity));
+            if command.arity != arity {
+                wrong.push(format!("{command:?}: {arity}, not {}", command.arity));
             }
-            assert!(called.keys.is_empty() || arguments.iter().any(has_key), "{called:?}");
+            assert!(command.keys.is_empty() || arguments.iter().any(has_key), "{command:?}");
         }
         assert_eq!(wrong, [""; 0]);
     }
@@ -224,9 +228,9 @@ mod tests {
     #[test]
     fn a_synopsis_is_described_as_in_redis() {
         let mut bytes = Vec::new();
-        let called = Id::GETEX.command();
+        let command = Id::GETEX.command();
         let mut writer = Writer::new(&mut bytes, sunstar_wire::resp::Protocol::Resp3);
-        write_arguments(called, &mut writer);
+        write_arguments(command, &mut writer);
         let text = String::from_utf8(bytes).expect("a text");
         let words: Vec<&str> = text.split("\r\n").filter(|it| !it.starts_with('$')).collect();
         let begin = "*2 %4 name key type key key_spec_index :0 display_text key %4 name expiration type oneof \

@@ -20,7 +20,7 @@ const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the clien
 /// The options of `CLIENT TRACKING ON` or `OFF`.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
-pub(crate) struct Options<'a> {
+pub(crate) struct TrackingArgs<'a> {
     broadcast: bool,
     opt_in: bool,
     opt_out: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Options<'a> {
     prefixes: Vec<&'a [u8]>,
 }
 
-impl<'a> Options<'a> {
+impl<'a> TrackingArgs<'a> {
     fn parse(args: Args<'a>) -> Result<Self, &'static str> {
         let (mut options, mut words) = (Self::default(), args.iter_from(3));
         while let Some(word) = words.next() {
@@ -132,22 +132,23 @@ fn overlapping_prefixes<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
 
 /// `CLIENT TRACKING`. The reply to `ON` waits until every core reports changes, so that no later read misses one.
 pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let options = Options::parse(args)?;
+    let options = TrackingArgs::parse(args)?;
     if !parse_on_off(args)? {
         gateway.tracker.end_tracking(&mut gateway.cx, state.id);
         state.tracking = None;
         return Ok(state.reply_ok());
     }
     let mode = options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode))?;
-    let wish = TrackingOptions { mode, no_loop: options.no_loop, redirect: options.redirect_to };
-    let redirects = wish.redirect.is_some();
-    let question =
-        CoreQuery::EnableTracking(gateway.cx.settings.core, redirects.then(|| wish.clone()));
+    let requested =
+        TrackingOptions { mode, no_loop: options.no_loop, redirect: options.redirect_to };
+    let redirects = requested.redirect.is_some();
+    let query =
+        CoreQuery::EnableTracking(gateway.cx.settings.core, redirects.then(|| requested.clone()));
     if !redirects {
-        state.tracking = Some(Box::new(Tracking::new(wish)));
+        state.tracking = Some(Box::new(Tracking::new(requested)));
     }
     gateway.tracker.add_client(state);
-    Ok(gateway.query_all_cores(state, question, move |_, parts, writer| {
+    Ok(gateway.query_all_cores(state, query, move |_, parts, writer| {
         if redirects && !is_target_found(&parts) { writer.error(NO_REDIRECT) } else { writer.ok() }
     }))
 }

@@ -1,6 +1,6 @@
 //! `MULTI`, `EXEC` and `DISCARD`. `plan/transaction.rs` says how a transaction is executed.
 
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::gateway::Gateway;
 use crate::plan::{ExecCall, Route, Transaction};
 use crate::protocol::{Args, Handled, Verdict};
@@ -41,24 +41,23 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let plan = admitted.inspect_err(|_| cx.unwatch(&watched))?;
     let mut work =
         (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.keyed_work));
-    let is_in_doubt = !watched.is_empty() || transaction.has_publish;
-    let goes_first = is_in_doubt || transaction.keyless_commands.is_empty();
-    // If the transaction's call is sent later, it is counted as its first command then, so do not count that command twice.
+    let may_abort = !watched.is_empty() || transaction.has_publish;
+    let goes_first = may_abort || transaction.keyless_commands.is_empty();
+    // A transaction that is sent later is counted under its first command's name, so skip that command here.
     for id in transaction.command_ids.iter().skip((!goes_first).into()) {
         cx.stats.statistics.record_nested(id.command(), 1, 0);
     }
     if let Some(work) = work.take_if(|_| goes_first) {
         let shape = if transaction.keyless_commands.is_empty() {
-            Shape::Transaction
+            ReplyShape::Transaction
         } else {
-            Shape::PartialExec
+            ReplyShape::PartialExec
         };
-        let verdict = router.begin_work(cx, state, command, shape, plan, work);
-        if shape == Shape::PartialExec && verdict == Verdict::InFlight {
-            state.multi.exec =
-                Some(Box::new(transaction.into_exec(ExecCall::InFlight, is_in_doubt)));
+        let status = router.begin_work(cx, state, command, shape, plan, work);
+        if shape == ReplyShape::PartialExec && status == Verdict::InFlight {
+            state.multi.exec = Some(Box::new(transaction.into_exec(ExecCall::InFlight, may_abort)));
         }
-        return Ok(verdict);
+        return Ok(status);
     }
     state.reply(|writer| writer.array(transaction.command_count));
     if transaction.command_count > 0 {

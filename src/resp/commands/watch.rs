@@ -1,10 +1,10 @@
 //! `WATCH` and `UNWATCH`: keys whose change fails the next `EXEC`.
 //!
-//! A key's *sign* is a version token that shows whether it has changed. Only groups know what it means. A missing key
-//! has none until a log entry in its slot creates one:
+//! A key's *version token* shows whether it has changed. Only groups know what it means. A missing key has none until a
+//! log entry in its slot creates one:
 //!
 //! ```text
-//! WATCH a b ──VERSION a b──▶ sign, null ──WATCH b──▶ sign ──▶ +OK
+//! WATCH a b ──VERSION a b──▶ token, null ──WATCH b──▶ token ──▶ +OK
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ const UNBUDGETED_BYTES_MAX: usize = 192 << 10;
 /// The two kinds of step of a `WATCH`: reading the version tokens, and marking the missing keys.
 const READ_STEP: u32 = 0;
 
-const MARK_STEP: u32 = 1;
+const MARK_MISSING_STEP: u32 = 1;
 
 pub(super) fn unwatch(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.cx.unwatch(&mem::take(&mut state.multi.watched));
@@ -43,21 +43,23 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let command = state.command().container();
     // On a cluster listener, all watched keys must share a slot.
     let watched = state.multi.watched.first().into_iter().map(|watched| &watched.key[..]);
-    let refusal = match keys::slot_of(watched.chain(args.iter_from(1))) {
+    let error = match keys::slot_of(watched.chain(args.iter_from(1))) {
         Ok(found) => {
             gateway.cx.redirect(state, found.expect("there is one at least").1, AccessMode::Write)
         }
         Err(KeyError::CrossSlot) if state.mode().proxies() => None,
-        Err(unfit) => Some(unfit.text().into_owned()),
+        Err(key_error) => Some(key_error.text().into_owned()),
     };
-    if let Some(refusal) = refusal {
-        return gateway.cx.reject(state, command, &refusal);
+    if let Some(error) = error {
+        return gateway.cx.reject(state, command, &error);
     }
     // A key that is watched already keeps its first version token.
     let (watched, database) = (&mut state.multi.watched, state.modes.database);
     let (mut new, mut named, mut bytes) =
         (BTreeMap::<Slot, KeyVersions>::new(), BTreeSet::new(), 0);
-    for key in args.iter_from(1).filter(|key| !watched.has(database, key) && named.insert(*key)) {
+    for key in
+        args.iter_from(1).filter(|key| !watched.contains(database, key) && named.insert(*key))
+    {
         bytes += Watchlist::size_of(key);
         if watched.bytes + bytes > WATCHED_BYTES_MAX {
             return gateway.cx.reject(state, command, "ERR too many keys are watched");
@@ -75,8 +77,8 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     let watching = PendingWatch { versions: new.clone() };
     gateway.begin_multi_step(state, AccessMode::Exclusive, watching, |steps| {
-        for (slot, signs) in new {
-            let keys = signs.iter().map(|(key, _)| &key[..]);
+        for (slot, versions) in new {
+            let keys = versions.iter().map(|(key, _)| &key[..]);
             steps.read(Step { slot, tag: READ_STEP }, iter::once(&b"VERSION"[..]).chain(keys));
         }
     })
@@ -98,23 +100,23 @@ impl MultiStep for PendingWatch {
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(BAD_REPLY) };
-        let signs = self.versions.get_mut(&step.slot).expect("it was asked");
-        let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
-        for ((_, sign), found) in unknown.zip(found) {
-            *sign = match found {
-                Reply::Bulk(sign) => Some(sign),
+        let versions = self.versions.get_mut(&step.slot).expect("it was asked");
+        let unknown = versions.iter_mut().filter(|(_, token)| token.is_none());
+        for ((_, token), found) in unknown.zip(found) {
+            *token = match found {
+                Reply::Bulk(token) => Some(token),
                 // Groups of the first cluster version return numbers as version tokens.
                 Reply::Integer(version) => Some(version.to_string().into_bytes()),
                 _ => None,
             };
         }
-        let unknown = signs.iter().filter(|(_, sign)| sign.is_none());
+        let unknown = versions.iter().filter(|(_, token)| token.is_none());
         let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
         match unknown.peek() {
-            Some(_) if step.tag == MARK_STEP => return Err(BAD_REPLY),
+            Some(_) if step.tag == MARK_MISSING_STEP => return Err(BAD_REPLY),
             Some(_) => {
                 let words = iter::once(&b"WATCH"[..]).chain(unknown);
-                steps.write(Step { tag: MARK_STEP, ..step }, words);
+                steps.write(Step { tag: MARK_MISSING_STEP, ..step }, words);
             }
             None => {}
         }

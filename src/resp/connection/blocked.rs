@@ -36,7 +36,7 @@ pub(crate) struct BlockedCommand {
     pub(crate) has_waited: bool,
     /// How many steps in a row were refused for lack of memory.
     pub(crate) oom_rejections: u32,
-    pub(crate) cancel: Option<Cancel>,
+    pub(crate) cancel: Option<CancelReason>,
     /// The gateway takes the wait over if its keys turn out to be in several groups.
     pub(crate) may_split: bool,
     /// The encoded `JoinRequest`, if a client that waits on several groups is joining the queue of one key.
@@ -44,14 +44,14 @@ pub(crate) struct BlockedCommand {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cancel {
+pub(crate) enum CancelReason {
     Timeout,
     Error,
     PermissionDenied,
     Stopping,
 }
 
-impl Cancel {
+impl CancelReason {
     /// The error that the client gets; `None`: the null reply of a timeout.
     pub(crate) const fn error(self) -> Option<&'static str> {
         match self {
@@ -71,7 +71,7 @@ pub(crate) enum WaitStep {
     Cancelled,
     Replied {
         reply: SharedBytes,
-        is_saved: bool,
+        is_recorded: bool,
     },
     /// The group no longer has a record of the blocking command.
     RecordMissing,
@@ -89,7 +89,7 @@ impl WaitStep {
             }
             Outcome::Applied(it) => Self::Replied {
                 reply: it.value.to_vec().into(),
-                is_saved: it.number == Applied::SERVED,
+                is_recorded: it.number == Applied::SERVED,
             },
             Outcome::Rejected(rejection) => Self::Rejected(rejection),
             Outcome::Unknown(_) => Self::UnknownOutcome,
@@ -123,8 +123,8 @@ impl BlockedCommand {
     pub(crate) fn next_call(&self) -> Vec<u8> {
         let GroupWait { id, command, .. } = &self.wait;
         match (self.has_waited, &self.join_request, self.cancel) {
-            (false, Some(seat), _) => {
-                [&call_of([b"BLOCK", JOIN_STEP, id.as_bytes(), seat])[..], command].concat()
+            (false, Some(join_request), _) => {
+                [&call_of([b"BLOCK", JOIN_STEP, id.as_bytes(), join_request])[..], command].concat()
             }
             (false, None, _) => self.wait.step_call("START"),
             (true, _, Some(_)) => self.wait.step_call("CANCEL"),
@@ -138,8 +138,8 @@ impl BlockedCommand {
             && match progress {
                 WaitStep::Cancelled => true,
                 WaitStep::Rejected(_) => !self.has_waited,
-                WaitStep::Replied { reply, is_saved } => {
-                    !self.has_waited && !is_saved && reply.starts_with(b"-")
+                WaitStep::Replied { reply, is_recorded } => {
+                    !self.has_waited && !is_recorded && reply.starts_with(b"-")
                 }
                 _ => false,
             }
@@ -170,7 +170,7 @@ impl BlockedCommand {
             WaitStep::Rejected(rejection) if rejection.is_outage() => {
                 return match self.cancel {
                     None => true,
-                    Some(ending) => self.has_waited && !matches!(ending, Cancel::Stopping),
+                    Some(cancel) => self.has_waited && !matches!(cancel, CancelReason::Stopping),
                 };
             }
             _ => return false,

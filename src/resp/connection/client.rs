@@ -54,7 +54,7 @@ impl SentinelUsage {
         }
     }
 
-    pub(crate) const fn is_for_sentinel(self) -> bool {
+    pub(crate) const fn is_sentinel_client(self) -> bool {
         self.has_asked_sentinel && !self.has_used_data
     }
 }

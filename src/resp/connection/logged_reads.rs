@@ -16,7 +16,7 @@ use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
 
 use super::pending::Pending;
-use crate::plan::{AccessMode, Order};
+use crate::plan::{AccessMode, OrderScope};
 
 /// The largest mean reply size, in bytes, for which reads go through the Raft log. Replicas hash and store each reply.
 /// Once a frame's replies exceed a megabyte, its remaining commands need another round trip.
@@ -103,9 +103,9 @@ impl RetryState {
     }
 
     /// Whether a later command that must follow `pending` may have been executed, so that `pending` cannot be repeated.
-    pub(crate) fn is_overtaken(&self, pending: &Pending, order: Order) -> bool {
-        self.maybe_executed.iter().any(|&(slot, place)| {
-            (order != Order::None || slot == pending.access.slot) && place > pending.index
+    pub(crate) fn is_overtaken(&self, pending: &Pending, order: OrderScope) -> bool {
+        self.maybe_executed.iter().any(|&(slot, position)| {
+            (order != OrderScope::None || slot == pending.access.slot) && position > pending.index
         })
     }
 }

@@ -49,15 +49,15 @@ impl LongCommand {
     /// Begins a long command with the arguments that a parser has found. Also returns the error, if it is refused.
     pub(crate) fn begin(
         found: Args<'_>,
-        passing: StreamingParser,
-        bounds: SizeLimits<'_>,
+        stream: StreamingParser,
+        limits: SizeLimits<'_>,
     ) -> (Self, Option<&'static str>) {
         let whole = found.iter_from(0).flat_map(|it| [Chunk::Length(it.len()), Chunk::Bytes(it)]);
         let mut collected = PartialArgs::default();
-        let mut parts = whole.chain(passing.bytes_left().map(Chunk::Length));
-        match parts.try_for_each(|part| collected.add_chunk(part, false, bounds)) {
-            Ok(()) => (Self::Receiving(passing, collected), None),
-            Err(refusal) => (Self::Refused(passing), Some(refusal)),
+        let mut parts = whole.chain(stream.bytes_left().map(Chunk::Length));
+        match parts.try_for_each(|part| collected.add_chunk(part, false, limits)) {
+            Ok(()) => (Self::Receiving(stream, collected), None),
+            Err(error) => (Self::Refused(stream), Some(error)),
         }
     }
 
@@ -65,24 +65,24 @@ impl LongCommand {
     pub(crate) fn consume(
         &mut self,
         bytes: &mut &[u8],
-        bounds: SizeLimits<'_>,
+        limits: SizeLimits<'_>,
     ) -> Result<Option<&'static str>, ProtocolError> {
         match self {
-            Self::Receiving(passing, collected) => {
-                while let Some(part) = passing.feed(bytes)? {
-                    if let Err(refusal) =
-                        collected.add_chunk(part, passing.arguments_left() == 0, bounds)
+            Self::Receiving(stream, collected) => {
+                while let Some(part) = stream.feed(bytes)? {
+                    if let Err(error) =
+                        collected.add_chunk(part, stream.arguments_left() == 0, limits)
                     {
-                        *self = Self::Refused(passing.clone());
-                        return Ok(Some(refusal));
+                        *self = Self::Refused(stream.clone());
+                        return Ok(Some(error));
                     }
                 }
-                if passing.is_finished() {
+                if stream.is_finished() {
                     let PartialArgs { buffer, ranges, .. } = std::mem::take(collected);
-                    *self = Self::Complete(ranges, SharedBytes::with_budget(buffer, bounds.budget));
+                    *self = Self::Complete(ranges, SharedBytes::with_budget(buffer, limits.budget));
                 }
             }
-            Self::Refused(passing) => *bytes = &bytes[passing.skip(bytes)?.0..],
+            Self::Refused(stream) => *bytes = &bytes[stream.skip(bytes)?.0..],
             Self::Complete(..) => {}
         }
         Ok(None)
@@ -103,13 +103,13 @@ impl PartialArgs {
         &mut self,
         part: Chunk<'_>,
         is_last: bool,
-        bounds: SizeLimits<'_>,
+        limits: SizeLimits<'_>,
     ) -> Result<(), &'static str> {
         let prefix;
         let bytes = match part {
             Chunk::Bytes(bytes) => bytes,
             Chunk::Length(length) => {
-                if length > bounds.argument_max && !self.awaits_payload() {
+                if length > limits.argument_max && !self.awaits_payload() {
                     return Err(VALUE_TOO_LARGE);
                 }
                 prefix = u32::try_from(length).map_err(|_| VALUE_TOO_LARGE)?.to_le_bytes();
@@ -119,24 +119,24 @@ impl PartialArgs {
             }
         };
         let end = self.ranges.last().expect("a length comes first").end;
-        if end > bounds.command_max {
+        if end > limits.command_max {
             return Err(COMMAND_TOO_LARGE);
         }
-        if !bounds.budget.can_fit(end - self.buffer.len()) {
+        if !limits.budget.can_fit(end - self.buffer.len()) {
             return Err(OOM_ERROR);
         }
         let length = self.buffer.len() + bytes.len();
         if length > self.buffer.capacity() && length > LAZY_GROWTH_BYTES_MAX {
-            let most = match end {
+            let max = match end {
                 _ if is_last => end,
                 ..=DOUBLING_BYTES_MAX => 2 * end,
                 // Reserving extra capacity is cheap, because pages that are never written use no physical memory.
-                _ => bounds.command_max.min(bounds.budget.limit).max(end),
+                _ => limits.command_max.min(limits.budget.limit).max(end),
             };
-            self.buffer.try_reserve_exact(most - self.buffer.len()).map_err(|_| OOM_ERROR)?;
+            self.buffer.try_reserve_exact(max - self.buffer.len()).map_err(|_| OOM_ERROR)?;
         }
         self.buffer.extend_from_slice(bytes);
-        self.memory_charge = bounds.budget.charge(length + size_of_val(&self.ranges[..]));
+        self.memory_charge = limits.budget.charge(length + size_of_val(&self.ranges[..]));
         Ok(())
     }
 

@@ -111,7 +111,7 @@ impl LongReply {
         Ok(reader.position())
     }
 
-    /// Counts a value in its aggregate. If it is an aggregate itself, writes its head and returns true.
+    /// Counts a value towards its enclosing array or map. If it is an aggregate itself, writes its header and returns true.
     fn begin_value(&mut self, token: Token<'_>, writer: &mut Writer<'_>) -> bool {
         while self.open_aggregates.pop_if(|(_, left)| *left == 0).is_some() {}
         let parent = self.open_aggregates.last_mut().map(|(children, left)| {
@@ -191,7 +191,7 @@ mod tests {
             push_random_value(&mut random, 3, &mut rope);
             for protocol in [Protocol::Resp2, Protocol::Resp3] {
                 let (mut whole, mut parts) = (Vec::new(), Vec::new());
-                rope.with_flat(|stored| convert(stored, protocol, &mut whole)).expect("a reply");
+                rope.with_bytes(|stored| convert(stored, protocol, &mut whole)).expect("a reply");
                 let mut reply = LongReply::from_resp3(rope.clone(), protocol);
                 while reply.remaining_bytes() > 0 {
                     parts.extend(reply.next_chunk(random.usize(1..90)).expect("a reply"));

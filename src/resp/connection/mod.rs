@@ -2,20 +2,23 @@
 //!
 //! [`Connection`] also holds each subsystem's per-client state. Nothing here knows another connection or a group.
 
+mod attempts;
 mod blocked;
-mod burst;
+mod chunked_output;
 mod client;
+mod cross_group_wait;
 mod filter;
-mod habit;
 mod input;
 mod listing;
+mod log_args;
 mod logged_reads;
 mod long_command;
 mod long_reply;
-mod notes;
 mod own_writes;
+mod pacing;
 mod pending;
-mod popped;
+mod pipeline_batch;
+mod pop_reply;
 mod prefetch;
 mod pushes;
 mod queue;
@@ -24,22 +27,22 @@ mod replies;
 mod state;
 mod subscriber;
 mod tracking;
-mod tries;
-mod wait_across;
-mod withheld;
 
-pub(crate) use blocked::{BlockedCommand, Cancel, GroupWait, OUTAGE_WAIT_MAX, WaitStep};
-pub(crate) use burst::UnsentWork;
+pub(crate) use attempts::TIMEOUT_REPLY;
+pub(crate) use blocked::{BlockedCommand, CancelReason, GroupWait, OUTAGE_WAIT_MAX, WaitStep};
+pub(crate) use chunked_output::CHUNK_BYTES;
 pub(crate) use client::Client;
+pub(crate) use cross_group_wait::{CrossGroupWait, WaitPhase, Watcher};
 pub(crate) use filter::Filter;
-pub(crate) use habit::ClientPhase;
 pub use input::READ_AHEAD_MAX;
 pub(crate) use input::SHORT_COMMAND_MAX;
+pub(crate) use log_args::{LogArgs, is_secret};
 pub(crate) use long_command::{COMMAND_TOO_LARGE, LongCommand, SizeLimits};
 pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
-pub(crate) use notes::{LogArgs, is_secret};
-pub(crate) use pending::{Deferred, HeldMessage, Pending, SequencerCall, Shape};
-pub(crate) use popped::PopReply;
+pub(crate) use pacing::ClientPhase;
+pub(crate) use pending::{DeferredReply, HeldMessage, Pending, ReplyShape, SequencerCall};
+pub(crate) use pipeline_batch::UnsentWork;
+pub(crate) use pop_reply::PopReply;
 pub(crate) use queue::{
     IN_FLIGHT_COMMANDS_MAX, Queue, QueuedCommand, Reason, WINDOW_MIN, is_outage,
 };
@@ -52,6 +55,3 @@ pub(crate) use tracking::{
     ExecutionInfo, StaleKeys, Tracking, TrackingMode, TrackingOptions, prefix_of,
     write_invalidation,
 };
-pub(crate) use tries::TIMEOUT_REPLY;
-pub(crate) use wait_across::{MultiWait, WaitPhase, Watcher};
-pub(crate) use withheld::CHUNK_BYTES;

@@ -3,7 +3,7 @@
 use sunstar_base::{ConnectionId, Time};
 use sunstar_client::{Applied, Effect, Outcome, Rejection};
 use sunstar_commands::Command;
-use sunstar_wire::pubsub::{Audience, Batch};
+use sunstar_wire::pubsub::{Batch, Recipients};
 use sunstar_wire::resp::Writer;
 
 use crate::plan::{Access, AccessMode, Step};
@@ -18,7 +18,7 @@ pub(crate) struct Pending {
     pub(crate) index: u64,
     /// The reply is not sent, because of `CLIENT REPLY`.
     pub(crate) no_reply: bool,
-    pub(crate) shape: Shape,
+    pub(crate) shape: ReplyShape,
     pub(crate) command: &'static Command,
     pub(crate) access: Access,
     /// The command's database. The connection may have selected another since.
@@ -29,7 +29,7 @@ pub(crate) struct Pending {
 
 /// A command that waits for the node's other cores or for the broker.
 #[derive(Debug)]
-pub(crate) struct Deferred {
+pub(crate) struct DeferredReply {
     pub(crate) connection: ConnectionId,
     pub(crate) position: u64,
     pub(crate) no_reply: bool,
@@ -40,14 +40,14 @@ pub(crate) struct Deferred {
 /// A `PUBLISH` that waits for the commands pipelined before it, so that subscribers see their writes.
 #[derive(Debug)]
 pub(crate) struct HeldMessage {
-    pub(crate) reply: Deferred,
-    pub(crate) audience: Audience,
+    pub(crate) reply: DeferredReply,
+    pub(crate) audience: Recipients,
     pub(crate) batch: Batch,
 }
 
 /// How the outcome of a call becomes its command's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum ReplyShape {
     Ok,
     Number,
     /// The reply is the outcome's value, or null if the key is missing.
@@ -102,20 +102,20 @@ impl Pending {
     fn write_success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
         match (self.shape, applied.effect) {
             (
-                Shape::Ok
-                | Shape::PartialExec
-                | Shape::Step { .. }
-                | Shape::Watcher
-                | Shape::ToSequencer(_),
+                ReplyShape::Ok
+                | ReplyShape::PartialExec
+                | ReplyShape::Step { .. }
+                | ReplyShape::Watcher
+                | ReplyShape::ToSequencer(_),
                 _,
             ) => {
                 writer.ok();
             }
-            (Shape::Number, _) => writer.integer(applied.number),
-            (Shape::Value, Effect::Done) => writer.bulk(applied.value),
-            (Shape::Value, _) => writer.null(),
-            (Shape::Transaction, _) if applied.value == b"_\r\n" => writer.null_array(),
-            (Shape::Raw | Shape::Transaction, _) => write_encoded(applied.value, writer),
+            (ReplyShape::Number, _) => writer.integer(applied.number),
+            (ReplyShape::Value, Effect::Done) => writer.bulk(applied.value),
+            (ReplyShape::Value, _) => writer.null(),
+            (ReplyShape::Transaction, _) if applied.value == b"_\r\n" => writer.null_array(),
+            (ReplyShape::Raw | ReplyShape::Transaction, _) => write_encoded(applied.value, writer),
         }
     }
 }

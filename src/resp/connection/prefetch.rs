@@ -1,9 +1,9 @@
 //! Data that a command fetches before it can be executed.
 
 use sunstar_base::Time;
-use sunstar_wire::pubsub::Answer;
+use sunstar_wire::pubsub::PubSubReply;
 
-use super::popped::PopReply;
+use super::pop_reply::PopReply;
 use crate::protocol::Failure;
 
 /// The data fetched for a command that returned `Verdict::Wait`. The command uses it when it runs again.
@@ -15,7 +15,7 @@ pub(crate) struct Prefetch {
     /// A blocking pop that is in flight as a transaction. Its reply stays empty if the outcome is unknown.
     pub(crate) pop_reply: Option<PopReply>,
     /// The gateways' merged response to the command's query.
-    pub(crate) query_response: Option<Answer>,
+    pub(crate) query_response: Option<PubSubReply>,
     /// The time of the command's first execution, if it queries the gateways repeatedly.
     pub(crate) started_at: Option<Time>,
 }

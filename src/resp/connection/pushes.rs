@@ -33,7 +33,7 @@ impl Connection {
     }
 
     /// Invalidates the keys that may have changed while they were read, now that all commands in flight are answered.
-    pub(crate) fn end_reads(&mut self) {
+    pub(crate) fn flush_stale_keys(&mut self) {
         let Some(tracking) = &mut self.tracking else { return };
         tracking.in_flight_read_keys.clear();
         let stale = std::mem::take(&mut tracking.stale_keys);

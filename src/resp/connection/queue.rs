@@ -66,7 +66,7 @@ pub(crate) struct QueuedCommand {
     pub(crate) reason: Reason,
     /// The command's ranges in the queue's `calls` and `locks`. Both are empty unless it is part of a locked batch.
     call: Range<usize>,
-    locks: Range<usize>,
+    lock_range: Range<usize>,
 }
 
 #[derive(Debug)]
@@ -75,7 +75,7 @@ pub(crate) enum Reason {
     Locked { may_log_read: bool },
     /// The command has not run, because its group stopped at an earlier command in the same frame.
     Parked(Parked),
-    /// The log has refused the command's frame with this error, which the client gets unless the command can be repeated.
+    /// The group refused to log the command's frame. The client gets this error unless the command can be retried.
     Refused(Rejection),
 }
 
@@ -117,15 +117,16 @@ impl Queue {
         } else {
             self.locks.splice(first.., [KeyLock::of_slot(slot, LockMode::Exclusive)]);
         }
-        let (call, locks) = (start..self.calls.len(), first..self.locks.len());
+        let (call, lock_range) = (start..self.calls.len(), first..self.locks.len());
         let reason = Reason::Locked { may_log_read };
-        self.commands.push_back(QueuedCommand { pending, slot, reason, call, locks });
+        self.commands.push_back(QueuedCommand { pending, slot, reason, call, lock_range });
     }
 
     /// Requeues a command that was sent but did not run, preserving the client's order.
     pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, reason: Reason) {
         let at = self.commands.partition_point(|it| it.pending.index < pending.index);
-        self.commands.insert(at, QueuedCommand { pending, slot, reason, call: 0..0, locks: 0..0 });
+        self.commands
+            .insert(at, QueuedCommand { pending, slot, reason, call: 0..0, lock_range: 0..0 });
         self.skipped_count += 1;
     }
 
@@ -151,9 +152,9 @@ impl Queue {
 
     pub(crate) fn pop_if(
         &mut self,
-        may_go: impl FnOnce(&QueuedCommand) -> bool,
+        can_send: impl FnOnce(&QueuedCommand) -> bool,
     ) -> Option<QueuedCommand> {
-        self.commands.pop_front_if(|it| may_go(it))
+        self.commands.pop_front_if(|it| can_send(it))
     }
 
     pub(crate) fn call_of(&self, command: &QueuedCommand) -> &[u8] {
@@ -161,7 +162,7 @@ impl Queue {
     }
 
     pub(crate) fn keys_of(&self, command: &QueuedCommand) -> &[KeyLock] {
-        &self.locks[command.locks.clone()]
+        &self.locks[command.lock_range.clone()]
     }
 
     /// Returns the leading commands that fit in one round.
@@ -217,8 +218,11 @@ impl Queue {
     pub(super) fn check_invariants(&self, is_locked: bool) {
         let window = self.send_window;
         assert!((WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&window), "a window of {window}");
-        let places: Vec<_> = self.iter().map(|it| it.pending.index).collect();
-        assert!(places.is_sorted_by(|a, b| a < b), "queued commands are out of order: {places:?}");
+        let positions: Vec<_> = self.iter().map(|it| it.pending.index).collect();
+        assert!(
+            positions.is_sorted_by(|a, b| a < b),
+            "queued commands are out of order: {positions:?}"
+        );
         for command in self.iter() {
             let is_batched = matches!(command.reason, Reason::Locked { .. });
             assert_eq!(is_batched, is_locked, "{command:?} is in the wrong kind of burst");

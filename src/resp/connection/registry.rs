@@ -79,7 +79,7 @@ impl Connections {
 
     #[inline]
     pub(crate) fn put_back(&mut self, state: Box<Connection>) {
-        let place = self.by_id.get_mut(&state.id).expect("a place is kept for it");
-        *place = Some(state);
+        let entry = self.by_id.get_mut(&state.id).expect("a place is kept for it");
+        *entry = Some(state);
     }
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::Time;
 use sunstar_wire::resp::{Protocol, Writer};
 
+use super::chunked_output::ChunkedOutput;
 use super::long_reply::LongReply;
-use super::withheld::ChunkedOutput;
 
 /// The most bytes of replies that a client may leave unread before its commands wait, unless a higher limit is set.
 pub const UNREAD_MAX: usize = 1 << 20;
@@ -75,8 +75,8 @@ impl Replies {
     /// Answers the next command with a long reply.
     pub(crate) fn write_long(&mut self, reply: LongReply) {
         if self.mode == ReplyMode::On {
-            let place = self.reserve_position();
-            self.fill_long(place, reply);
+            let position = self.reserve_position();
+            self.fill_long(position, reply);
         }
     }
 
@@ -113,12 +113,12 @@ impl Replies {
     /// Writes the reply for a reserved position, or nothing if `silent`. Returns how many bytes became ready to send.
     pub(super) fn fill_reserved(
         &mut self,
-        place: u64,
+        position: u64,
         silent: bool,
         write: impl FnOnce(&mut Writer<'_>),
     ) -> usize {
-        let at = usize::try_from(place - self.first_position).expect("places are in memory");
-        let (before, untaken, mut bytes) = (self.out.len(), self.unread_bytes(), Vec::new());
+        let at = usize::try_from(position - self.first_position).expect("places are in memory");
+        let (before, unread, mut bytes) = (self.out.len(), self.unread_bytes(), Vec::new());
         if !silent {
             let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
             write(&mut Writer::new(out, self.protocol));
@@ -136,13 +136,13 @@ impl Replies {
             self.out.extend_from_slice(&bytes);
             self.advance_head();
         }
-        self.unread_bytes() - untaken
+        self.unread_bytes() - unread
     }
 
     /// Stores a long reply at a reserved position. Returns how many bytes became ready to send.
-    pub(super) fn fill_long(&mut self, place: u64, reply: LongReply) -> usize {
-        self.long_by_position.insert(place, reply);
-        self.fill_reserved(place, true, |_| {})
+    pub(super) fn fill_long(&mut self, position: u64, reply: LongReply) -> usize {
+        self.long_by_position.insert(position, reply);
+        self.fill_reserved(position, true, |_| {})
     }
 
     /// Advances past the position that was just dequeued. If its reply is long, later output is queued behind it.

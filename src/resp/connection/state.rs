@@ -4,16 +4,16 @@ use sunstar_acl::{DEFAULT_USER, Login};
 
 use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_commands::Command;
-use sunstar_wire::pubsub::{Audience, Batch};
+use sunstar_wire::pubsub::{Batch, Recipients};
 use sunstar_wire::resp::{Protocol, Writer};
 
-use super::burst::PipelineBatch;
 use super::client::{Auth, Client, ClientModes};
 use super::input::{Input, SHORT_COMMAND_MAX};
 use super::logged_reads::RetryState;
 use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
-use super::pending::{Deferred, HeldMessage, Pending, Shape};
-use super::popped::BlockingState;
+use super::pending::{DeferredReply, HeldMessage, Pending, ReplyShape};
+use super::pipeline_batch::PipelineBatch;
+use super::pop_reply::BlockingState;
 use super::prefetch::Prefetch;
 use super::replies::{Replies, ReplyMode};
 use super::subscriber::Subscriber;
@@ -26,7 +26,7 @@ use crate::protocol::{
     Args, CallResult, EarlyExit, Failure, Rope, Verdict, split_exec_reply, write_encoded,
     write_failure,
 };
-use crate::scripts::KnownLibraries;
+use crate::scripts::LibrarySnapshot;
 
 /// The smallest change, in bytes, of a connection's memory that is reported to the driver.
 const MEMORY_REPORT_STEP: usize = 16 << 10;
@@ -46,7 +46,7 @@ pub(crate) struct Connection {
     pub(crate) tracking: Option<Box<Tracking>>,
     pub(crate) subscriber: Option<Box<Subscriber>>,
     /// The connection's snapshot of the function libraries, once it has used functions.
-    pub(crate) libraries: Option<KnownLibraries>,
+    pub(crate) libraries: Option<LibrarySnapshot>,
     /// The data fetched so far for the current command, if that command runs in several passes.
     pub(crate) prefetch: Option<Box<Prefetch>>,
     /// The command that the connection is executing, or has executed last.
@@ -153,8 +153,8 @@ impl Connection {
     }
 
     /// Executes nothing more, and closes the connection once the client has its replies.
-    pub(crate) fn hang_up(&mut self, why: &str) {
-        tracing::warn!(address = %self.client.address, "a client's connection is closed: {why}");
+    pub(crate) fn warn_and_close(&mut self, reason: &str) {
+        tracing::warn!(address = %self.client.address, "a client's connection is closed: {reason}");
         self.is_closing = true;
     }
 
@@ -195,8 +195,8 @@ impl Connection {
     }
 
     /// Whether a command with this slot access may start while the current commands are in flight.
-    pub(crate) fn accepts_access(&self, reach: impl Into<Access>) -> bool {
-        self.batch.can_add(reach.into())
+    pub(crate) fn accepts_access(&self, access: impl Into<Access>) -> bool {
+        self.batch.can_add(access.into())
     }
 
     /// Lets planned work join the commands in flight; `None` if it has to wait for their outcomes.
@@ -222,7 +222,7 @@ impl Connection {
     /// Answers the current command with a reply of any length, in the RESP3 form in which groups store it.
     pub(crate) fn reply_resp3(&mut self, reply: Rope) -> Verdict {
         if reply.len() <= SHORT_REPLY_BYTES_MAX {
-            return self.reply(|writer| reply.with_flat(|reply| write_encoded(reply, writer)));
+            return self.reply(|writer| reply.with_bytes(|reply| write_encoded(reply, writer)));
         }
         self.replies.write_long(LongReply::from_resp3(reply, self.replies.protocol));
         Verdict::Done
@@ -239,18 +239,18 @@ impl Connection {
     }
 
     /// Lets the current command wait, or answers it with its failure.
-    pub(crate) fn wait_or_fail(&mut self, unresolved: EarlyExit) -> Verdict {
-        match unresolved {
+    pub(crate) fn wait_or_fail(&mut self, exit: EarlyExit) -> Verdict {
+        match exit {
             EarlyExit::Wait => Verdict::Wait,
             EarlyExit::Failed(failure) => self.fail(&failure.to_string()),
-            EarlyExit::Answered(verdict) => verdict,
+            EarlyExit::Answered(status) => status,
         }
     }
 
     /// Marks the current command as in flight, and returns the position of its reply.
     #[inline]
-    fn begin_command(&mut self, reach: impl Into<Access>) -> u64 {
-        self.batch.add(reach.into());
+    fn begin_command(&mut self, access: impl Into<Access>) -> u64 {
+        self.batch.add(access.into());
         self.replies.reserve_position()
     }
 
@@ -260,7 +260,7 @@ impl Connection {
         &mut self,
         command: &'static Command,
         access: Access,
-        shape: Shape,
+        shape: ReplyShape,
         start: Time,
     ) -> Pending {
         let (index, no_reply) = (self.begin_command(access), self.replies.mode != ReplyMode::On);
@@ -279,7 +279,7 @@ impl Connection {
         }
     }
 
-    /// Adds the command that was just begun to a locked batch. See [`Queue::push`](super::Queue::push).
+    /// Queues the current command until the sequencer can send it in order. See [`Queue::push`](super::Queue::push).
     pub(crate) fn enqueue(
         &mut self,
         pending: Pending,
@@ -294,64 +294,70 @@ impl Connection {
     }
 
     /// Marks the current command as in flight and exclusive, while it waits for other cores or the Pub/Sub broker.
-    pub(crate) fn begin_exclusive(&mut self, began: Time) -> Deferred {
+    pub(crate) fn begin_exclusive(&mut self, start: Time) -> DeferredReply {
         self.batch.add(AccessMode::Exclusive.into());
-        self.defer_reply(began)
+        self.defer_reply(start)
     }
 
     /// Defers the current `PUBLISH` until the other commands in flight are answered.
     pub(crate) fn hold_message(
         &mut self,
-        audience: Audience,
+        audience: Recipients,
         batch: Batch,
-        began: Time,
+        start: Time,
     ) -> Verdict {
-        let reply = self.defer_reply(began);
+        let reply = self.defer_reply(start);
         self.batch.held_publishes.push(HeldMessage { reply, audience, batch });
         self.batch.in_flight += 1;
         Verdict::InFlight
     }
 
-    fn defer_reply(&mut self, started_at: Time) -> Deferred {
+    fn defer_reply(&mut self, started_at: Time) -> DeferredReply {
         let (position, no_reply) =
             (self.replies.reserve_position(), self.replies.mode != ReplyMode::On);
-        Deferred { connection: self.id, position, no_reply, command: self.command(), started_at }
+        DeferredReply {
+            connection: self.id,
+            position,
+            no_reply,
+            command: self.command(),
+            started_at,
+        }
     }
 
     /// Keeps the arguments of the command that was just begun, for the slow log.
-    pub(crate) fn record_args(&mut self, called: &'static Command, args: Args<'_>) {
-        self.batch.logged_args.add(self.replies.last_position(), called.id, args);
+    pub(crate) fn record_args(&mut self, command: &'static Command, args: Args<'_>) {
+        self.batch.logged_args.add(self.replies.last_position(), command.id, args);
     }
 
     /// Completes a command in flight; `write` produces its reply. `silent`: the reply is not sent.
     pub(crate) fn complete(
         &mut self,
-        place: u64,
+        position: u64,
         silent: bool,
         write: impl FnOnce(&mut Writer<'_>),
     ) {
         self.batch
-            .complete(&mut self.replies, |replies| replies.fill_reserved(place, silent, write));
+            .complete(&mut self.replies, |replies| replies.fill_reserved(position, silent, write));
     }
 
-    pub(crate) fn complete_long(&mut self, place: u64, silent: bool, reply: LongReply) {
+    pub(crate) fn complete_long(&mut self, position: u64, silent: bool, reply: LongReply) {
         if silent || self.is_closed {
-            return self.complete(place, true, |_| {});
+            return self.complete(position, true, |_| {});
         }
-        self.batch.complete(&mut self.replies, |replies| replies.fill_long(place, reply));
+        self.batch.complete(&mut self.replies, |replies| replies.fill_long(position, reply));
     }
 
     /// Answers a command in flight with a reply of any length, or with no bytes.
-    pub(crate) fn complete_with(&mut self, place: u64, silent: bool, reply: Option<ExecReply>) {
-        let Some(reply) = reply else { return self.complete(place, silent, |_| {}) };
+    pub(crate) fn complete_with(&mut self, position: u64, silent: bool, reply: Option<ExecReply>) {
+        let Some(reply) = reply else { return self.complete(position, silent, |_| {}) };
         match reply {
             ExecReply::Reply(reply) if reply.len() > SHORT_REPLY_BYTES_MAX => {
                 let reply = LongReply::from_resp3(reply, self.replies.protocol);
-                self.complete_long(place, silent, reply);
+                self.complete_long(position, silent, reply);
             }
-            reply => self.complete(place, silent, |writer| match reply {
+            reply => self.complete(position, silent, |writer| match reply {
                 ExecReply::ArrayHeader(count) => writer.array(count),
-                ExecReply::Reply(reply) => reply.with_flat(|reply| write_encoded(reply, writer)),
+                ExecReply::Reply(reply) => reply.with_bytes(|reply| write_encoded(reply, writer)),
                 ExecReply::Aborted => writer.null_array(),
                 ExecReply::Error(failure) => write_failure(&failure, writer),
             }),
@@ -375,12 +381,12 @@ impl Connection {
     }
 
     /// Converts the outcome of a command's or transaction's single call into a reply of this `shape`.
-    pub(crate) fn outcome_to_reply(&mut self, shape: Shape, outcome: CallResult) -> ExecReply {
+    pub(crate) fn outcome_to_reply(&mut self, shape: ReplyShape, outcome: CallResult) -> ExecReply {
         match (shape, outcome) {
-            (Shape::PartialExec, outcome) => {
+            (ReplyShape::PartialExec, outcome) => {
                 self.store_exec_replies(outcome.map(|it| split_exec_reply(&it)))
             }
-            (Shape::Transaction, Ok(reply)) if *reply == *ABORTED => ExecReply::Aborted,
+            (ReplyShape::Transaction, Ok(reply)) if *reply == *ABORTED => ExecReply::Aborted,
             (_, Ok(reply)) => ExecReply::Reply(reply.into()),
             (_, Err(failure)) => ExecReply::Error(failure),
         }

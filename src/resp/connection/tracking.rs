@@ -146,32 +146,32 @@ impl Tracking {
             self.stale_keys.extend(self.in_flight_read_keys.iter().cloned());
             self.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);
         }
-        if let Some(place) = log_position.filter(|_| self.no_loop) {
+        if let Some(position) = log_position.filter(|_| self.no_loop) {
             // Forgetting own writes is safe: the client merely gets extra invalidations.
             if self.own_write_positions.len() >= OWN_WRITES_MAX {
                 self.own_write_positions.clear();
             }
-            self.own_write_positions.insert(place);
+            self.own_write_positions.insert(position);
         }
     }
 
     /// Whether the write at this log position is the client's own, and `NOLOOP` spares it the invalidation.
     pub(crate) fn is_own_write(&self, by: Option<(GroupId, Index, u32)>) -> bool {
-        by.is_some_and(|place| self.own_write_positions.contains(&place))
+        by.is_some_and(|position| self.own_write_positions.contains(&position))
     }
 
     /// The flags that `CLIENT TRACKINGINFO` lists.
     pub(crate) fn flags(&self) -> Vec<&'static str> {
-        let (mode, said) = match self.mode {
+        let (mode, caching_flag) = match self.mode {
             TrackingMode::ReadKeys => (None, ""),
             TrackingMode::OptIn => (Some("optin"), "caching-yes"),
             TrackingMode::OptOut => (Some("optout"), "caching-no"),
             TrackingMode::Broadcast(_) => (Some("bcast"), ""),
         };
-        let said = (self.has_caching_override && mode.is_some()).then_some(said);
+        let caching_flag = (self.has_caching_override && mode.is_some()).then_some(caching_flag);
         let no_loop = self.no_loop.then_some("noloop");
         let broken = self.is_redirect_broken().then_some("broken_redirect");
-        ["on"].into_iter().chain(mode).chain(said).chain(no_loop).chain(broken).collect()
+        ["on"].into_iter().chain(mode).chain(caching_flag).chain(no_loop).chain(broken).collect()
     }
 }
 
@@ -188,11 +188,11 @@ pub(crate) struct OwnWrites {
     pub(crate) groups: VecSet<GroupId>,
     /// The IDs of multi-step commands that are answered but are still writing to other groups.
     pub(crate) unfinished_jobs: BTreeSet<u64>,
-    /// It is unknown when the invalidations will come, so the client has to drop its whole cache.
+    /// Whether the client must drop its whole cache, because it is unknown when the invalidations will arrive.
     pub(crate) needs_flush: bool,
     /// The number of the barrier that waits for these writes, once there is one.
-    pub(crate) barrier: Option<u64>,
-    /// The position of an empty reply after the first write's. It holds later replies back until invalidations pass.
+    pub(crate) barrier_id: Option<u64>,
+    /// The position of an empty reply after the first write's, which blocks later replies until invalidations are sent.
     pub(super) placeholder_reply: Option<u64>,
     /// All commands have completed, and nothing is sent or executed until their invalidations have arrived.
     pub(super) is_waiting: bool,

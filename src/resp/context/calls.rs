@@ -41,7 +41,7 @@ impl Submitter {
         Self { client, pending, free_tickets, long_calls, fetch_charge, buffer }
     }
 
-    pub(super) fn pending_of_parked(&mut self, command: &Parked) -> &mut Pending {
+    pub(super) fn parked_entry(&mut self, command: &Parked) -> &mut Pending {
         let ticket = usize::try_from(command.ticket()).expect("tickets are positions");
         self.pending[ticket].as_mut().expect("it has no outcome")
     }

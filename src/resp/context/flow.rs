@@ -9,7 +9,7 @@
 
 use sunstar_base::Micros;
 
-use super::cut::DropReason;
+use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX, UNREAD_MAX};
@@ -39,7 +39,7 @@ impl Context {
         if calls.client.fetching() > 0 {
             calls.fetch_charge = self.budget.charge(calls.client.fetching());
         }
-        if self.budget.has_refused.take() || calls.client.lacks_room() {
+        if self.budget.was_exhausted.take() || calls.client.lacks_room() {
             self.flow_control.shortage_until = self.now + SHORTAGE_TTL;
         }
     }
@@ -71,8 +71,8 @@ impl Context {
     /// Whether a client's next command must wait until the client has read some replies.
     #[inline]
     pub(crate) fn is_output_full(&self, state: &Connection) -> bool {
-        let (untaken, replies_max) = (state.replies.unread_bytes(), self.unread_bytes_max(state));
-        untaken >= replies_max.min(UNREAD_MAX) && self.exceeds_reply_limit(state, replies_max)
+        let (unread, replies_max) = (state.replies.unread_bytes(), self.unread_bytes_max(state));
+        unread >= replies_max.min(UNREAD_MAX) && self.exceeds_reply_limit(state, replies_max)
     }
 
     #[cold]
@@ -83,14 +83,14 @@ impl Context {
         // Raise the limit for a client that is not reading, by the size of its executed commands plus 1/8 of its
         // buffered input.
         let is_ahead = self.is_stuck(state) && state.auth.login.is_some();
-        let earned =
+        let credit =
             if is_ahead { state.input.executed_bytes + state.input.backlog() / 8 } else { 0 };
-        state.replies.unread_bytes() >= replies_max.saturating_add(earned)
+        state.replies.unread_bytes() >= replies_max.saturating_add(credit)
     }
 
     /// Pauses or resumes the reading of a client's socket.
     #[inline]
-    pub(crate) fn regulate_input(&mut self, state: &mut Connection) {
+    pub(crate) fn throttle_input(&mut self, state: &mut Connection) {
         let pauses = state.input.backlog() >= READ_AHEAD_MAX && self.should_pause_input(state);
         if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
             let connection = state.id;

@@ -6,7 +6,7 @@
 
 use sunstar_base::{ConnectionId, Micros, Time};
 
-use super::cut::DropReason;
+use super::drop_reason::DropReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{CHUNK_BYTES, Connection, UNREAD_MAX};
@@ -64,8 +64,8 @@ impl Context {
         if withheld > 0 && bytes < CHUNK_BYTES {
             self.outbox.to_flush.push(connection);
         }
-        let goes_on = state.replies.is_full && bytes + withheld < replies_max;
-        if self.check_output_limit(connection) && goes_on {
+        let resumes = state.replies.is_full && bytes + withheld < replies_max;
+        if self.check_output_limit(connection) && resumes {
             self.outbox.runnable.push_back(connection);
         }
     }

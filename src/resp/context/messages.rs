@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use sunstar_acl::{Edit, EditAnswer, LogEntry};
 use sunstar_base::{Change, ConnectionId, Time};
-use sunstar_wire::pubsub::Answer;
+use sunstar_wire::pubsub::PubSubReply;
 
-use crate::connection::{Cancel, Filter, StaleKeys, TrackingOptions};
+use crate::connection::{CancelReason, Filter, StaleKeys, TrackingOptions};
 use crate::node::ParameterChange;
 use crate::stats::{Latencies, SlowCommand, StatsReport};
 
@@ -57,7 +57,7 @@ pub(crate) enum MessageBody {
     /// Invalidations of the sender's connection `source`, for the client `target`.
     Invalidations { source: ConnectionId, target: u64, stale_keys: Vec<StaleKeys> },
     /// The client `target`, to which the connection `source` redirects its invalidations, no longer exists.
-    TargetGone { source: ConnectionId, target: u64 },
+    RedirectBroken { source: ConnectionId, target: u64 },
 }
 
 /// A request that is sent to every core of the node.
@@ -66,7 +66,7 @@ pub(crate) enum CoreQuery {
     ListClients(Filter),
     Kill(Filter),
     /// End the wait of the client with this ID.
-    Unblock(u64, Cancel),
+    Unblock(u64, CancelReason),
     /// Begin a `CLIENT PAUSE`, or end it with `None`.
     PauseClients(Option<Pause>),
     SetConfig(Vec<ParameterChange>),
@@ -93,15 +93,15 @@ pub(crate) enum CoreQuery {
 pub(crate) enum CoreReply {
     Done,
     /// Whether the core has the target of a `REDIRECT`.
-    TargetFound(bool),
+    HasRedirectTarget(bool),
     /// The clients that the core has listed, closed or unblocked, in the form in which brokers merge them.
-    Clients(Answer),
+    Clients(PubSubReply),
     StatsReport(Box<StatsReport>),
     SlowCommands(VecDeque<SlowCommand>),
     Latencies(Latencies),
     AclLog(Vec<LogEntry>),
     /// The merged response of all gateways of the cluster. It follows the responses of the local cores.
-    ClusterWide(Answer),
+    ClusterWide(PubSubReply),
     /// The only response to `CoreQuery::EditUsers`.
     UsersEdited(EditAnswer),
     /// The only response to `CoreQuery::ExportRdb`. With an error, nothing of the file was sent.

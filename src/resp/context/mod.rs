@@ -2,23 +2,23 @@
 //!
 //! A subsystem's functions take its own state, a [`Context`], and the state of lower subsystems where needed.
 
+mod availability;
 mod calls;
-mod cut;
+mod drop_reason;
 mod flow;
 mod limits;
-mod loading;
 mod long_calls;
 mod messages;
 mod output;
 mod pause;
-mod progress;
 mod resending;
+mod resume;
 mod service;
 mod state;
 mod submit;
 
-pub use cut::DropReason;
-pub use loading::Loading;
+pub use availability::Loading;
+pub use drop_reason::DropReason;
 pub use messages::Message;
 pub(crate) use messages::{CoreQuery, CoreReply, MessageBody, Pause, sum_reports};
 pub use output::Output;

@@ -7,7 +7,7 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::Action;
 use sunstar_wire::pubsub::ToBroker;
 
-use super::cut::DropReason;
+use super::drop_reason::DropReason;
 use super::messages::Message;
 use crate::connection::HeldMessage;
 
@@ -91,9 +91,9 @@ pub enum Output {
         /// The message to pass on.
         message: Message,
     },
-    /// Edit the cluster's users, and answer by `users_edited`.
+    /// Edit the cluster's users, and answer by `on_users_edited`.
     EditUsers {
-        /// The ticket to pass to `users_edited`.
+        /// The ticket to pass to `on_users_edited`.
         ticket: u64,
         /// The author of the edit, and the edit.
         request: Box<(String, Edit)>,
@@ -115,7 +115,7 @@ pub enum Output {
         until: Time,
     },
     /// Make this core's reactor start or stop reporting changed keys, which go to `on_keys_changed`.
-    ReportChanges {
+    ReportKeyChanges {
         /// Whether changes are to be reported.
         enabled: bool,
     },

@@ -6,7 +6,7 @@ use sunstar_wire::resp::RequestParser;
 
 use super::state::Context;
 use crate::connection::{Connection, Pending, Queue, QueuedCommand, Reason};
-use crate::plan::{Access, AccessMode, AccessSet, Order};
+use crate::plan::{Access, AccessMode, AccessSet, OrderScope};
 use crate::protocol::{Args, IN_PLACE_LIMITS, keys};
 use crate::stats::Timing;
 
@@ -22,8 +22,9 @@ impl Context {
         }
         let (before, window) = (queue.len(), queue.send_window());
         let is_parked = |it: &QueuedCommand| matches!(it.reason, Reason::Parked(_));
-        let alike = window.chunk_by(|a, b| is_parked(a) == is_parked(b)).next().unwrap_or_default();
-        match (alike.len(), alike.first().is_none_or(is_parked)) {
+        let same_kind =
+            window.chunk_by(|a, b| is_parked(a) == is_parked(b)).next().unwrap_or_default();
+        match (same_kind.len(), same_kind.first().is_none_or(is_parked)) {
             (count, true) => self.resend_parked(&mut queue, count),
             (count, false) => self.retry_unlogged(&mut state, &mut queue, count),
         }
@@ -53,7 +54,7 @@ impl Context {
         {
             command.pending.access = Access { mode: AccessMode::Read, ..command.pending.access };
             if let Reason::Parked(parked) = &mut command.reason {
-                *self.calls.pending_of_parked(parked) = command.pending;
+                *self.calls.parked_entry(parked) = command.pending;
                 parked.keep_out_of_log();
             }
         }
@@ -61,20 +62,22 @@ impl Context {
         let is_overtaken = |it: &QueuedCommand| fallback.is_overtaken(&it.pending, order);
         self.calls.client.share_stream(true);
         for _ in 0..count {
-            let may_go = |it: &QueuedCommand| is_overtaken(it) || reached.allows(it.pending.access);
-            let Some(command) = queue.pop_if(may_go) else { break };
+            let can_send =
+                |it: &QueuedCommand| is_overtaken(it) || reached.allows(it.pending.access);
+            let Some(command) = queue.pop_if(can_send) else { break };
             let pending = command.pending;
             if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
                 let outcome = Outcome::Rejected(*rejection);
                 state.complete(pending.index, pending.no_reply, |it| {
                     pending.write_reply(&outcome, it);
                 });
-                let when = Timing { end: self.wall_time(), elapsed: self.now.since(pending.start) };
-                self.stats.record_completed(state, pending.index, pending.command, when);
+                let timing =
+                    Timing { end: self.wall_time(), elapsed: self.now.since(pending.start) };
+                self.stats.record_completed(state, pending.index, pending.command, timing);
             } else {
                 reached.add(pending.access);
                 self.resubmit(state, pending, &fallback.raw_commands[pending.batch_offset..]);
-                self.calls.client.chain(order == Order::Group);
+                self.calls.client.chain(order == OrderScope::Group);
             }
         }
         self.calls.client.share_stream(false);

@@ -7,7 +7,7 @@
 use sunstar_base::{ConnectionId, Freshness, Micros, Time};
 use sunstar_commands::{Command, Flags, Id};
 
-use super::loading::Loading;
+use super::availability::Loading;
 use super::state::Context;
 use crate::connection::Connection;
 use crate::node::RedisMode;
@@ -79,10 +79,10 @@ impl Context {
     pub(crate) fn reject_and_close(
         &mut self,
         state: &mut Connection,
-        called: &'static Command,
+        command: &'static Command,
     ) -> Result<(), Verdict> {
         // `MULTI` must succeed. Otherwise the pipelined rest of the transaction could run as individual commands.
-        if called.id == Id::MULTI {
+        if command.id == Id::MULTI {
             return Ok(());
         }
         let waited = self.now.since(*state.auth.blocked_since.get_or_insert(self.now));
@@ -90,7 +90,7 @@ impl Context {
             return Err(self.postpone_briefly(state));
         }
         state.input.has_ended = true;
-        Err(self.reject_or_abort(state, called, self.no_majority_error()))
+        Err(self.reject_or_abort(state, command, self.no_majority_error()))
     }
 
     /// Returns the error for commands that need a majority, which this node does not reach.
@@ -121,21 +121,21 @@ impl Context {
     pub(crate) fn check_availability(
         &mut self,
         state: &mut Connection,
-        called: &'static Command,
+        command: &'static Command,
     ) -> Result<(), Verdict> {
-        if self.rejects_data_commands(state.mode()) && touches_data(called) {
-            return self.reject_and_close(state, called);
+        if self.rejects_data_commands(state.mode()) && touches_data(command) {
+            return self.reject_and_close(state, command);
         }
         // A subscriber's `PING` is a keepalive, not a health check: its connection should survive a short outage.
-        let is_check = matches!(called.id, Id::PING | Id::ROLE)
+        let is_check = matches!(command.id, Id::PING | Id::ROLE)
             && state.multi.queued.is_none()
             && !state.is_push_only();
-        let would_wait = (called.id == Id::EXEC || !called.has(Flags::LOADING))
-            && !called.is_container()
+        let would_wait = (command.id == Id::EXEC || !command.has(Flags::LOADING))
+            && !command.is_container()
             && self.health.blocks_commands();
         let is_held = would_wait && self.is_past_grace_period(self.health.blocked_since);
         match self.outage_error(state.mode()) {
-            Some(error) if is_check || is_held => Err(self.reject_or_abort(state, called, &error)),
+            Some(error) if is_check || is_held => Err(self.reject_or_abort(state, command, &error)),
             // A start script that waits for the first `PONG` must not get it while the node loads.
             None if is_check && self.health.loading.is_some() => Err(self.postpone_briefly(state)),
             // If the command were sent to its loading group now, it could time out there.
@@ -160,8 +160,8 @@ impl Context {
 }
 
 /// Whether a command concerns keys or messages, for which a node needs a majority.
-pub(crate) fn touches_data(called: &Command) -> bool {
-    called.has(Flags::READONLY | Flags::WRITE)
-        || matches!(called.id, Id::Scripting(_) | Id::Transaction(_))
-        || called.has(Flags::PUBSUB) && !called.unsubscribes()
+pub(crate) fn touches_data(command: &Command) -> bool {
+    command.has(Flags::READONLY | Flags::WRITE)
+        || matches!(command.id, Id::Scripting(_) | Id::Transaction(_))
+        || command.has(Flags::PUBSUB) && !command.unsubscribes()
 }

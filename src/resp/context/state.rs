@@ -7,8 +7,8 @@ use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{ConnectionId, Rules, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
+use super::availability::Availability;
 use super::calls::Submitter;
-use super::loading::Availability;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{CHUNK_BYTES, Connection, Connections};

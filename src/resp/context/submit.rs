@@ -13,7 +13,7 @@ use sunstar_client::{self as client, CommandError};
 use sunstar_commands::{Command, Id};
 
 use super::state::Context;
-use crate::connection::{Connection, Pending, Shape};
+use crate::connection::{Connection, Pending, ReplyShape};
 use crate::node::{Parameter, ParameterChange};
 use crate::plan::{Access, AccessMode, Plan, ScriptSource, WatchedKey};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
@@ -38,15 +38,15 @@ impl Context {
     pub(crate) fn submit_keyed(
         &mut self,
         command: &Command,
-        reach: Access,
+        access: Access,
         scope: Scope,
         key: &[u8],
         slot: Slot,
         args: Args<'_>,
-    ) -> Result<(usize, Shape), String> {
+    ) -> Result<(usize, ReplyShape), String> {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
         let needs_call = args.is_long()
-            || reach.mode == AccessMode::LoggedRead
+            || access.mode == AccessMode::LoggedRead
             || self.calls.client.limits_strings() && command.id == Id::APPEND;
         let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
@@ -55,10 +55,10 @@ impl Context {
         } else {
             let mut head = std::mem::take(&mut self.calls.buffer);
             write_call_prefix(scope, command, &mut head);
-            let (key, reads) = (has_plain_key.then_some(key), reach.mode == AccessMode::Read);
+            let (key, reads) = (has_plain_key.then_some(key), access.mode == AccessMode::Read);
             let ticket = self.submit_arguments(slot, key, &head, args.skip(1), reads);
             self.calls.buffer = head;
-            (ticket, Shape::Raw)
+            (ticket, ReplyShape::Raw)
         };
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
     }
@@ -95,7 +95,7 @@ impl Context {
             return Err(CommandError::CallTooLong(call.len()));
         }
         if !self.calls.client.is_long(call.len()) {
-            return call.with_flat(|call| {
+            return call.with_bytes(|call| {
                 self.submit(client::Command::CallSlot { slot, call, reads }, Some(slot))
             });
         }
@@ -112,18 +112,18 @@ impl Context {
         &self,
         state: &mut Connection,
         slot: Slot,
-        way: AccessMode,
+        mode: AccessMode,
     ) -> Option<String> {
-        if state.mode().proxies() || state.modes.read_only && way == AccessMode::Read {
+        if state.mode().proxies() || state.modes.read_only && mode == AccessMode::Read {
             return None;
         }
-        if let Some(said) = state.input.moved_errors.get(&slot) {
-            return Some(said.clone());
+        if let Some(cached) = state.input.moved_errors.get(&slot) {
+            return Some(cached.clone());
         }
         let (host, port) = self.view.redirect_address(slot, state.client.listener.index)?;
-        let said = format!("MOVED {slot} {host}:{port}");
-        state.input.moved_errors.insert(slot, said.clone());
-        Some(said)
+        let cached = format!("MOVED {slot} {host}:{port}");
+        state.input.moved_errors.insert(slot, cached.clone());
+        Some(cached)
     }
 
     /// Submits the call made of the head in `calls.buffer` and `args`.
@@ -131,10 +131,10 @@ impl Context {
         &mut self,
         slot: Slot,
         args: Args<'_>,
-        way: AccessMode,
+        mode: AccessMode,
     ) -> Result<usize, CommandError> {
         let head = std::mem::take(&mut self.calls.buffer);
-        let ticket = self.submit_arguments(slot, None, &head, args, way == AccessMode::Read);
+        let ticket = self.submit_arguments(slot, None, &head, args, mode == AccessMode::Read);
         self.calls.buffer = head;
         ticket
     }
@@ -152,7 +152,7 @@ impl Context {
         state: &mut Connection,
         command: &'static Command,
         plan: Plan,
-        shape: Shape,
+        shape: ReplyShape,
         ticket: Result<usize, CommandError>,
     ) -> Verdict {
         let ticket = match ticket {
@@ -225,16 +225,16 @@ impl Context {
         // A client's next command must not depend on this unrelated call having run.
         self.calls.client.break_chain();
         let Ok(ticket) = ticket else { return };
-        self.put_in_flight(ticket, self.detached_pending(AccessMode::Write.on_slot(slot)));
+        self.put_in_flight(ticket, self.clientless_call(AccessMode::Write.on_slot(slot)));
     }
 
     /// The [`Pending`] of a call that no client waits for.
-    pub(crate) fn detached_pending(&self, access: Access) -> Pending {
+    pub(crate) fn clientless_call(&self, access: Access) -> Pending {
         Pending {
             connection: NO_CONNECTION,
             index: 0,
             no_reply: true,
-            shape: Shape::Ok,
+            shape: ReplyShape::Ok,
             command: Id::UNWATCH.command(),
             access,
             database: 0,
@@ -266,20 +266,24 @@ fn native_command<'a>(
     id: Id,
     key: &'a [u8],
     args: Args<'a>,
-) -> Result<Option<(client::Command<'a>, Shape)>, &'static str> {
+) -> Result<Option<(client::Command<'a>, ReplyShape)>, &'static str> {
     Ok(Some(match id {
-        Id::GET => (client::Command::Get { key }, Shape::Value),
-        Id::SET if args.len() == 3 => (client::Command::Put { key, value: args.at(2) }, Shape::Ok),
-        Id::APPEND => (client::Command::Append { key, value: args.at(2) }, Shape::Number),
-        Id::INCR => (client::Command::Increment { key, delta: 1 }, Shape::Number),
-        Id::DECR => (client::Command::Increment { key, delta: -1 }, Shape::Number),
+        Id::GET => (client::Command::Get { key }, ReplyShape::Value),
+        Id::SET if args.len() == 3 => {
+            (client::Command::Put { key, value: args.at(2) }, ReplyShape::Ok)
+        }
+        Id::APPEND => (client::Command::Append { key, value: args.at(2) }, ReplyShape::Number),
+        Id::INCR => (client::Command::Increment { key, delta: 1 }, ReplyShape::Number),
+        Id::DECR => (client::Command::Increment { key, delta: -1 }, ReplyShape::Number),
         Id::INCRBY | Id::DECRBY => {
             let sign = if id == Id::INCRBY { 1 } else { -1 };
             let by = integer(args.at(2)).ok_or(NOT_AN_INTEGER)?;
             let delta = by.checked_mul(sign).ok_or("ERR decrement would overflow")?;
-            (client::Command::Increment { key, delta }, Shape::Number)
+            (client::Command::Increment { key, delta }, ReplyShape::Number)
         }
-        Id::DEL | Id::UNLINK if args.len() == 2 => (client::Command::Delete { key }, Shape::Number),
+        Id::DEL | Id::UNLINK if args.len() == 2 => {
+            (client::Command::Delete { key }, ReplyShape::Number)
+        }
         _ => return Ok(None),
     }))
 }

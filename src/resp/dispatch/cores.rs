@@ -14,7 +14,7 @@ use crate::tracking::target_gone;
 
 impl Gateway {
     /// Handles the answer to [`Output::EditUsers`](crate::Output::EditUsers).
-    pub fn users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
+    pub fn on_users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
         self.cx.advance_time(now);
         self.handle_response(ticket, CoreReply::UsersEdited(answer));
     }
@@ -26,14 +26,14 @@ impl Gateway {
     }
 
     /// Answers another core's request, or broadcasts one of this core's. It runs between commands, so that the
-    /// requesting connection is back in the table and is included. `figures` returns this core's statistics.
+    /// requesting connection is back in the table and is included. `stats` returns this core's statistics.
     #[cold]
-    pub(super) fn process_core_request(&mut self, figures: &dyn Fn() -> NodeStats) {
+    pub(super) fn process_core_request(&mut self, stats: &dyn Fn() -> NodeStats) {
         if let Some((from, ticket, query)) = self.broadcasts.incoming_requests.pop_front() {
-            let response = self.respond(&query, figures);
+            let response = self.run_core_query(&query, stats);
             self.cx.send_to(from, MessageBody::Response { ticket, response });
         } else if let Some((ticket, query)) = self.broadcasts.send_next(&mut self.cx) {
-            let own = self.respond(&query, figures);
+            let own = self.run_core_query(&query, stats);
             self.handle_response(ticket, own);
         }
     }
@@ -59,7 +59,9 @@ impl Gateway {
             MessageBody::Invalidations { source, target, stale_keys } => {
                 self.tracker.deliver_redirected(&mut self.cx, from, source, target, &stale_keys);
             }
-            MessageBody::TargetGone { source, target } => target_gone(&mut self.cx, source, target),
+            MessageBody::RedirectBroken { source, target } => {
+                target_gone(&mut self.cx, source, target)
+            }
         }
     }
 
@@ -79,14 +81,14 @@ impl Gateway {
         self.cx.complete_deferred(&reply, |cx, writer| reply_fn(cx, replies, writer));
     }
 
-    fn respond(&mut self, query: &CoreQuery, figures: &dyn Fn() -> NodeStats) -> CoreReply {
+    fn run_core_query(&mut self, query: &CoreQuery, stats: &dyn Fn() -> NodeStats) -> CoreReply {
         let cx = &mut self.cx;
         match query {
             CoreQuery::ListClients(_) | CoreQuery::Kill(_) | CoreQuery::Unblock(..) => {
                 return CoreReply::Clients(handle_client_request(self, query));
             }
             CoreQuery::Stats => {
-                return CoreReply::StatsReport(Box::new(self.stats_report(&figures())));
+                return CoreReply::StatsReport(Box::new(self.stats_report(&stats())));
             }
             CoreQuery::SlowCommands => {
                 return CoreReply::SlowCommands(cx.stats.slow_log.commands.clone());
@@ -100,7 +102,7 @@ impl Gateway {
                 self.tracker.set_core_tracking(cx, *core, true);
                 let target = options.as_ref().and_then(|options| options.redirect);
                 let is_found = target.is_some_and(|id| self.tracker.find_target(cx, id));
-                return CoreReply::TargetFound(is_found);
+                return CoreReply::HasRedirectTarget(is_found);
             }
             CoreQuery::PauseClients(pause) => cx.set_pause(*pause),
             CoreQuery::SetConfig(changes) => {
@@ -109,7 +111,7 @@ impl Gateway {
                 }
                 self.acl.limit_acl_log(cx);
             }
-            CoreQuery::ResetStatistics => cx.stats.statistics.reset(&figures()),
+            CoreQuery::ResetStatistics => cx.stats.statistics.reset(&stats()),
             CoreQuery::ResetSlowLog => cx.stats.slow_log.commands.clear(),
             CoreQuery::ResetAclLog => self.acl.acl.borrow_mut().log.clear(),
             CoreQuery::FlushScripts => self.scripts.cache.clear(),
@@ -119,13 +121,13 @@ impl Gateway {
         CoreReply::Done
     }
 
-    fn stats_report(&self, figures: &NodeStats) -> StatsReport {
+    fn stats_report(&self, stats: &NodeStats) -> StatsReport {
         let clients = || self.cx.connections.iter();
         let watched =
             || clients().map(|client| client.multi.watched.len()).filter(|&keys| keys > 0);
         let mut statistics = self.cx.stats.statistics.clone();
-        statistics.expired_keys = figures.expired_keys.saturating_sub(statistics.expired_keys);
-        statistics.evicted_keys = figures.evicted_keys.saturating_sub(statistics.evicted_keys);
+        statistics.expired_keys = stats.expired_keys.saturating_sub(statistics.expired_keys);
+        statistics.evicted_keys = stats.evicted_keys.saturating_sub(statistics.evicted_keys);
         let mut blocking_counts = BlockingCounts::default();
         for client in clients().filter(|client| !client.is_closed) {
             let watchers = client.blocking.cross_group.iter().flat_map(|it| &it.watchers);
@@ -137,7 +139,7 @@ impl Gateway {
         StatsReport {
             blocking_counts,
             statistics,
-            node_stats: *figures,
+            node_stats: *stats,
             peak_bytes: self.cx.stats.peak_bytes,
             clients: clients().filter(|client| !client.is_closed).count(),
             blocked_clients: clients().filter(|client| client.is_blocked()).count(),

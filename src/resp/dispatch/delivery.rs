@@ -5,8 +5,8 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    CHUNK_BYTES, ClientPhase, Connection, ExecutionInfo, LongReply, Pending, Shape, UNREAD_MAX,
-    WaitStep,
+    CHUNK_BYTES, ClientPhase, Connection, ExecutionInfo, LongReply, Pending, ReplyShape,
+    UNREAD_MAX, WaitStep,
 };
 use crate::context::{DropReason, FlowControl, Output};
 use crate::gateway::Gateway;
@@ -50,7 +50,7 @@ impl Gateway {
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long_calls.release_charge(ticket);
             self.cx.outages.record(&self.cx.view, pending.access.call_slot, &completion.outcome);
-            if pending.shape == Shape::Watcher {
+            if pending.shape == ReplyShape::Watcher {
                 let outcome = reply_or_failure(&completion.outcome).map(<[u8]>::to_vec);
                 current = None;
                 handle_watcher_outcome(&mut self.cx, pending.connection, ticket, outcome);
@@ -60,7 +60,7 @@ impl Gateway {
                 current = None;
                 self.cx.connections.record_failure(&pending, &completion.outcome, self.cx.now);
             }
-            if let Shape::ToSequencer(call) = pending.shape {
+            if let ReplyShape::ToSequencer(call) = pending.shape {
                 current = None;
                 let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
                 let sequencer = &mut self.router.sequencer;
@@ -98,7 +98,7 @@ impl Gateway {
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
-            if matches!(pending.shape, Shape::Step { .. } | Shape::ToSequencer(_)) {
+            if matches!(pending.shape, ReplyShape::Step { .. } | ReplyShape::ToSequencer(_)) {
                 let outcome = reply_or_failure(&completion.outcome);
                 let outcome =
                     outcome.map(|it| SharedBytes::with_budget(it.to_vec(), &self.cx.budget));
@@ -127,7 +127,7 @@ impl Gateway {
             if state.replies.out.capacity() == 0 {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
             }
-            if pending.shape == Shape::PartialExec {
+            if pending.shape == ReplyShape::PartialExec {
                 let replies = reply_or_failure(&completion.outcome)
                     .map(|it| split_exec_reply(&it.to_vec().into()));
                 let reply = state.store_exec_replies(replies);
@@ -165,8 +165,8 @@ impl Gateway {
             Ok(SharedBytes::with_budget(buffer, &self.cx.budget).slice(range))
         };
         if pending.is_blocking() {
-            let (reply, is_saved) = (reply.expect("it is no read"), number == Applied::SERVED);
-            return self.advance_wait(ticket, pending, WaitStep::Replied { reply, is_saved });
+            let (reply, is_recorded) = (reply.expect("it is no read"), number == Applied::SERVED);
+            return self.advance_wait(ticket, pending, WaitStep::Replied { reply, is_recorded });
         }
         record_executed(&mut self.cx, pending.connection, executed);
         self.dispatch_reply(pending, reply);
@@ -188,10 +188,10 @@ impl Gateway {
     /// Passes a reply that has a buffer of its own to its client, its multi-step command or the sequencer.
     fn dispatch_reply(&mut self, pending: Pending, reply: CallResult) {
         match pending.shape {
-            Shape::Step { job_id, step } => {
+            ReplyShape::Step { job_id, step } => {
                 return self.router.handle_step(&mut self.cx, job_id, step, reply, pending);
             }
-            Shape::ToSequencer(call) => {
+            ReplyShape::ToSequencer(call) => {
                 let lookups = self.router.sequencer.handle_read_reply(
                     &mut self.cx.connections,
                     pending.connection,
@@ -202,11 +202,11 @@ impl Gateway {
             }
             _ => {}
         }
-        let when = Timing { end: self.cx.wall_time(), elapsed: self.cx.now.since(pending.start) };
+        let timing = Timing { end: self.cx.wall_time(), elapsed: self.cx.now.since(pending.start) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
         let Pending { index, no_reply, .. } = pending;
         match (pending.shape, reply) {
-            (Shape::Value, Ok(value)) => {
+            (ReplyShape::Value, Ok(value)) => {
                 state.complete_long(index, no_reply, LongReply::bulk(value));
             }
             (shape, outcome) => {
@@ -214,7 +214,7 @@ impl Gateway {
                 state.complete_with(index, no_reply, Some(reply));
             }
         }
-        self.cx.stats.record_completed(state, index, pending.command, when);
+        self.cx.stats.record_completed(state, index, pending.command, timing);
         self.cx.outbox.answered_connections.push(pending.connection);
     }
 
@@ -232,8 +232,8 @@ impl Gateway {
     pub(super) fn next_output(&mut self, connection: ConnectionId) -> Option<Output> {
         let mut state = self.cx.connections.get_mut(connection)?;
         if let Some(redirection) = state.redirection_mut().filter(|it| !it.unsent.is_empty()) {
-            let (target, owed) = (redirection.target, std::mem::take(&mut redirection.unsent));
-            self.tracker.redirect_invalidations(&mut self.cx, connection, target, owed);
+            let (target, unsent) = (redirection.target, std::mem::take(&mut redirection.unsent));
+            self.tracker.redirect_invalidations(&mut self.cx, connection, target, unsent);
             return self.next_output(connection);
         }
         // The reply to a write waits for its invalidations, because the client would look into its cache at once.
@@ -241,8 +241,8 @@ impl Gateway {
             return None;
         }
         let replies = &state.replies;
-        let is_much = replies.out.len() > SEND_BYTES_MAX || replies.unsent_bytes >= UNREAD_MAX;
-        if is_much || !replies.chunked_output.is_empty() {
+        let is_large = replies.out.len() > SEND_BYTES_MAX || replies.unsent_bytes >= UNREAD_MAX;
+        if is_large || !replies.chunked_output.is_empty() {
             if self.needs_chunking(connection) {
                 return self.next_chunk(connection);
             }

@@ -12,11 +12,11 @@ use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_wait_record, unblock_clients};
 use crate::commands::{announce_changes, serve_broker_batch};
-use crate::connection::{Cancel, Client, Connection};
+use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{DropReason, Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{ChangeStamp, NodeStats, Parameter, ParameterChange, RedisMode, View};
-use crate::plan::{CrossGroupPolicy, Order};
+use crate::plan::{CrossGroupPolicy, OrderScope};
 use crate::planted::{PlantedBug, is_planted};
 use crate::routing::end_cross_group_wait;
 use crate::stats::{CrossGroupTotals, GatewayTotals};
@@ -54,7 +54,7 @@ impl Gateway {
     }
 
     /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.
-    pub fn limit_sizes(&mut self, argument_max: u64, command_max: u64) {
+    pub fn set_size_limits(&mut self, argument_max: u64, command_max: u64) {
         let limits =
             [(Parameter::ArgumentBytesMax, argument_max), (Parameter::QueryBufferMax, command_max)];
         for (parameter, bytes) in limits {
@@ -85,7 +85,7 @@ impl Gateway {
     }
 
     /// Whether [`begin_turn`](Self::begin_turn) has work to continue.
-    pub fn wants_turn(&self) -> bool {
+    pub fn has_pending_copies(&self) -> bool {
         self.cx.has_pending_copies()
     }
 
@@ -99,7 +99,7 @@ impl Gateway {
     /// Returns when batching of pipelines times out. That may precede the next tick; [`begin_turn`](Self::begin_turn)
     /// handles it.
     #[inline]
-    pub const fn turn_deadline(&self) -> Option<Time> {
+    pub const fn batching_deadline(&self) -> Option<Time> {
         self.router.sequencer.deadline()
     }
 
@@ -276,7 +276,7 @@ impl Gateway {
     pub fn begin_shutdown(&mut self) {
         self.cx.is_stopping = true;
         self.cx.calls.client.linger_for(Micros(0));
-        unblock_clients(&mut self.cx, None, Cancel::Stopping);
+        unblock_clients(&mut self.cx, None, CancelReason::Stopping);
     }
 
     /// Whether every started command has its reply, and none is ready to run. Paused commands have not started.
@@ -314,8 +314,8 @@ impl Gateway {
 
     /// Returns the driver's next action, if any. `INFO` gets the node's statistics from the last view.
     pub fn poll(&mut self) -> Option<Output> {
-        let figures = self.view_stats();
-        self.poll_with_stats(&|| figures)
+        let stats = self.view_stats();
+        self.poll_with_stats(&|| stats)
     }
 
     /// Returns the statistics from the last view. Core 0 reports those of the whole node, and the other cores none.
@@ -323,9 +323,9 @@ impl Gateway {
         if self.cx.settings.core == 0 { self.cx.view.stats } else { NodeStats::default() }
     }
 
-    /// Returns the driver's next action, if any. `figures` is called for this core's current statistics when `INFO`
-    /// needs them.
-    pub fn poll_with_stats(&mut self, figures: &dyn Fn() -> NodeStats) -> Option<Output> {
+    /// Returns the driver's next action, if any. `stats` is called for this core's current statistics when `INFO` needs
+    /// them.
+    pub fn poll_with_stats(&mut self, stats: &dyn Fn() -> NodeStats) -> Option<Output> {
         // Most polls find nothing, so each step begins with an inlined test for an empty queue.
         loop {
             if self.cx.calls.long_calls.has_new() {
@@ -354,11 +354,11 @@ impl Gateway {
                 self.pops.handle_popped(&mut self.cx, &mut self.tracker, popped, pending);
                 continue;
             }
-            if self.broadcasts.is_due() {
-                self.process_core_request(figures);
+            if self.broadcasts.has_work() {
+                self.process_core_request(stats);
                 continue;
             }
-            if self.tracker.send_due(&mut self.cx)
+            if self.tracker.flush_invalidations(&mut self.cx)
                 || self.tracking_barriers.maybe_advance(&mut self.cx, &self.tracker)
             {
                 continue;
@@ -371,7 +371,7 @@ impl Gateway {
                 self.serve_client(connection, &[]);
                 continue;
             }
-            if self.router.sequencer.is_due() {
+            if self.router.sequencer.has_work() {
                 self.advance_sequencer();
                 continue;
             }
@@ -468,7 +468,7 @@ impl Gateway {
     /// Whether the pipelined commands of plain clients keep their order between slots.
     pub fn orders_pipelines(&self) -> bool {
         self.cx.listeners.has_plain()
-            && self.router.pipeline_order(&self.cx, RedisMode::Plain) != Order::None
+            && self.router.pipeline_order(&self.cx, RedisMode::Plain) != OrderScope::None
     }
 
     /// Makes pipelined commands keep their order only within a slot, even if cross-group commands are atomic.
@@ -501,7 +501,7 @@ impl Gateway {
 
     /// Handles the reactor's response to a frame from `take_barrier_read`.
     #[doc(hidden)]
-    pub fn barrier_answered(&mut self, head: &ReplyHead) {
+    pub fn on_barrier_reply(&mut self, head: &ReplyHead) {
         self.tracking_barriers.handle_reply(&mut self.cx, head);
     }
 
@@ -513,21 +513,21 @@ impl Gateway {
 
     /// Handles a message from this core's Pub/Sub broker. `INFO` gets the node's statistics from the last view.
     pub fn on_broker_message(&mut self, message: ToGateway, now: Time) {
-        let figures = self.view_stats();
-        self.on_broker_message_with(message, now, &|| figures);
+        let stats = self.view_stats();
+        self.on_broker_message_with(message, now, &|| stats);
     }
 
-    /// Handles a message from this core's broker. `figures` is as for [`poll_with_stats`](Self::poll_with_stats).
+    /// Handles a message from this core's broker. `stats` is as for [`poll_with_stats`](Self::poll_with_stats).
     pub fn on_broker_message_with(
         &mut self,
         message: ToGateway,
         now: Time,
-        figures: &dyn Fn() -> NodeStats,
+        stats: &dyn Fn() -> NodeStats,
     ) {
         self.cx.advance_time(now);
         match message {
             ToGateway::ServeBatch(id, batch) => {
-                let answers = serve_broker_batch(self, &batch, figures);
+                let answers = serve_broker_batch(self, &batch, stats);
                 self.cx.outbox.emit(Output::PubSub(ToBroker::BatchServed(id, answers)));
             }
             ToGateway::BatchDone(ticket, answers) => {

@@ -4,7 +4,7 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::sizes::check_sizes;
 use crate::access::audit_command;
-use crate::commands::{ExecutionMode, Handler, execution_of};
+use crate::commands::{ExecutionMode, Handler, execution_mode};
 use crate::connection::{Connection, IN_FLIGHT_COMMANDS_MAX, ReplyMode};
 use crate::context::Pause;
 use crate::gateway::Gateway;
@@ -35,7 +35,7 @@ impl Gateway {
             || Command::named(name).inspect(|it| state.client.sentinel_usage.record_command(it.id));
         let Some(command) = same.or_else(other) else {
             if HTTP_KEYWORDS.iter().any(|part| name.eq_ignore_ascii_case(part)) {
-                state.hang_up("it sends HTTP, perhaps for a web page (POST or Host:)");
+                state.warn_and_close("it sends HTTP, perhaps for a web page (POST or Host:)");
                 return Verdict::Rejected;
             }
             state.abort_multi();
@@ -50,86 +50,86 @@ impl Gateway {
                 error =
                     format!("EXECABORT Transaction discarded because of: {}", arity_text("exec"));
             }
-            let verdict = self.cx.reject(state, command, &error);
-            return self.after_command(state, Some(command), args, verdict);
+            let status = self.cx.reject(state, command, &error);
+            return self.after_command(state, Some(command), args, status);
         }
         if self.cx.is_draining(state.mode())
             && (command.id == Id::EXEC || !command.has(Flags::LOADING))
         {
-            let verdict = self.cx.reject_or_abort(state, command, SHUTDOWN_ERROR);
-            return self.after_command(state, Some(command), args, verdict);
+            let status = self.cx.reject_or_abort(state, command, SHUTDOWN_ERROR);
+            return self.after_command(state, Some(command), args, status);
         }
         let found = if command.is_container() { subcommand_of(command, args) } else { Ok(command) };
-        let called = found.as_ref().map_or(command, |called| *called);
+        let resolved = found.as_ref().map_or(command, |resolved| *resolved);
         if found.is_ok()
-            && let Err(error) = check_sizes(&self.cx, state, called, args)
+            && let Err(error) = check_sizes(&self.cx, state, resolved, args)
         {
-            let verdict = self.cx.reject(state, command, &error);
-            return self.after_command(state, Some(called), args, verdict);
+            let status = self.cx.reject(state, command, &error);
+            return self.after_command(state, Some(resolved), args, status);
         }
         // Pub/Sub is always checked: a user with all commands and keys may still lack channels.
         if (!self.acl.needs_no_check(state) || matches!(command.id, Id::PubSub(_)))
             && found.is_ok()
-            && let Err(verdict) = self.acl.authorize(&mut self.cx, state, called, args)
+            && let Err(status) = self.acl.authorize(&mut self.cx, state, resolved, args)
         {
-            return self.after_command(state, Some(called), args, verdict);
+            return self.after_command(state, Some(resolved), args, status);
         }
-        if matches!(called.id, Id::PING | Id::ROLE | Id::INFO)
+        if matches!(resolved.id, Id::PING | Id::ROLE | Id::INFO)
             || self.cx.health.needs_command_check()
         {
             self.cx.update_availability(self.acl.users_freshness());
-            if let Err(verdict) = self.cx.check_availability(state, called) {
-                return self.after_command(state, Some(called), args, verdict);
+            if let Err(status) = self.cx.check_availability(state, resolved) {
+                return self.after_command(state, Some(resolved), args, status);
             }
         }
         // Scripts are not paused as writes here: whether one may write is known only once its source is resolved.
         let is_held = |pause: Pause| {
-            pause.blocks(!called.runs_script() && may_write(state, called), self.cx.now)
+            pause.blocks(!resolved.runs_script() && may_write(state, resolved), self.cx.now)
         };
         if self.cx.postponed.pause.is_some_and(is_held) {
             return self.cx.postpone(state);
         }
-        let run = execution_of(called.id);
+        let run = execution_mode(resolved.id);
         if matches!(run, ExecutionMode::Exclusive(_)) && !state.all_answered()
-            || would_delay_invalidation(state, called, args)
-            || !state.batch.held_publishes.is_empty() && may_run_script(state, called)
+            || would_delay_invalidation(state, resolved, args)
+            || !state.batch.held_publishes.is_empty() && may_run_script(state, resolved)
         {
             return Verdict::Wait;
         }
-        state.last_command = Some(called);
-        let verdict = match (run, found) {
-            _ if state.modes.is_monitor && called.has(Flags::READONLY | Flags::WRITE) => {
+        state.last_command = Some(resolved);
+        let status = match (run, found) {
+            _ if state.modes.is_monitor && resolved.has(Flags::READONLY | Flags::WRITE) => {
                 self.cx.reject(state, command, "ERR Replica can't interact with the keyspace")
             }
             (_, Err(error)) => self.cx.reject(state, command, &error),
             _ if state.is_push_only()
-                && let Some(error) = state.subscriber_error(called) =>
+                && let Some(error) = state.subscriber_error(resolved) =>
             {
                 self.cx.reject(state, command, &error)
             }
             _ if state.multi.queued.is_some() && !bypasses_multi(command.id) => {
-                self.queue_for_exec(state, called, args)
+                self.queue_for_exec(state, resolved, args)
             }
             (ExecutionMode::Immediate(run) | ExecutionMode::Exclusive(run), _) => {
-                self.run_handler(state, called, run, args)
+                self.run_handler(state, resolved, run, args)
             }
-            (ExecutionMode::Keyed, _) => self.router.run_keyed(&mut self.cx, state, called, args),
+            (ExecutionMode::Keyed, _) => self.router.run_keyed(&mut self.cx, state, resolved, args),
         };
-        self.after_command(state, Some(called), args, verdict)
+        self.after_command(state, Some(resolved), args, status)
     }
 
     fn run_handler(
         &mut self,
         state: &mut Connection,
-        called: &'static Command,
+        command: &'static Command,
         handler: &dyn Handler,
         args: Args<'_>,
     ) -> Verdict {
-        let verdict = handler.run(self, state, args);
-        if verdict != Verdict::Wait {
-            audit_command(state, called, args);
+        let status = handler.run(self, state, args);
+        if status != Verdict::Wait {
+            audit_command(state, command, args);
         }
-        verdict
+        status
     }
 
     /// Updates statistics, `MONITOR`, tracking and the reply mode after a command, unless it has to wait.
@@ -137,84 +137,84 @@ impl Gateway {
     fn after_command(
         &mut self,
         state: &mut Connection,
-        called: Option<&'static Command>,
+        command: Option<&'static Command>,
         args: Args<'_>,
-        verdict: Verdict,
+        status: Verdict,
     ) -> Verdict {
-        match (verdict, called) {
-            (Verdict::Wait, Some(called)) if state.tracking.is_some() => {
-                self.tracker.track_attempt(state, called, args);
-                return verdict;
+        match (status, command) {
+            (Verdict::Wait, Some(command)) if state.tracking.is_some() => {
+                self.tracker.track_attempt(state, command, args);
+                return status;
             }
-            (Verdict::Wait, _) => return verdict,
-            (Verdict::Done, Some(called)) => {
+            (Verdict::Wait, _) => return status,
+            (Verdict::Done, Some(command)) => {
                 // A command that was only queued by `MULTI` is counted when it is executed.
-                if state.multi.queued.is_none() || bypasses_multi(called.id) {
-                    self.cx.stats.record_immediate(state, called, args, self.cx.wall_time());
+                if state.multi.queued.is_none() || bypasses_multi(command.id) {
+                    self.cx.stats.record_immediate(state, command, args, self.cx.wall_time());
                 }
-                self.monitors.show_command(&mut self.cx, state, called, args);
+                self.monitors.show_command(&mut self.cx, state, command, args);
             }
-            (Verdict::InFlight, Some(called)) => {
+            (Verdict::InFlight, Some(command)) => {
                 if self.cx.stats.is_slow_log_on() {
-                    state.record_args(called, args);
+                    state.record_args(command, args);
                 }
-                self.monitors.show_command(&mut self.cx, state, called, args);
+                self.monitors.show_command(&mut self.cx, state, command, args);
             }
             _ => _ = self.cx.stats.record_error(state),
         }
         if state.prefetch.take().is_some() {
-            // The command may have been rejected before it used the registry's response, so the libraries are unconfirmed.
+            // Drop the snapshot of the libraries: the command may have been rejected before it could validate it.
             state.libraries = None;
             end_cross_group_wait(&mut self.cx, state.blocking.cross_group.take());
         }
         if state.tracking.is_some() {
             let scripts_report = self.router.plan_context(&self.cx, state).reports_reads();
-            self.tracker.record_reads(state, called, args, verdict, scripts_report);
+            self.tracker.record_reads(state, command, args, status, scripts_report);
         }
         if state.replies.mode != ReplyMode::Off {
             let skips = std::mem::take(&mut state.replies.skips_next);
             state.replies.mode = if skips { ReplyMode::Skip } else { ReplyMode::On };
         }
-        verdict
+        status
     }
 }
 
 /// Whether the command may change something; for `EXEC`, whether one of the queued commands may.
-fn may_write(state: &Connection, called: &'static Command) -> bool {
+fn may_write(state: &Connection, command: &'static Command) -> bool {
     let queued = || state.multi.queued.as_ref().is_some_and(|transaction| transaction.writes());
-    called.has(Flags::WRITE)
-        || called.publishes()
+    command.has(Flags::WRITE)
+        || command.publishes()
         // Redis pauses `PFCOUNT` too, because it may cache its result in the key.
-        || called.id == Id::PFCOUNT
-        || called.runs_script() && !called.is_read()
-        || called.id == Id::EXEC && queued()
+        || command.id == Id::PFCOUNT
+        || command.runs_script() && !command.is_read()
+        || command.id == Id::EXEC && queued()
 }
 
 /// Whether the command may run a script. It must then wait for deferred `PUBLISH` messages, which its own could overtake.
-fn may_run_script(state: &Connection, called: &'static Command) -> bool {
+fn may_run_script(state: &Connection, command: &'static Command) -> bool {
     match &state.multi.queued {
         Some(transaction) => {
-            called.id == Id::EXEC && transaction.keyed_work.has_trait(Traits::ANY_KEYS)
+            command.id == Id::EXEC && transaction.keyed_work.has_trait(Traits::ANY_KEYS)
         }
-        None => called.runs_script() || called.id == Id::ONCE,
+        None => command.runs_script() || command.id == Id::ONCE,
     }
 }
 
 /// Whether a caching client's command must wait for those in flight, so that a write's invalidation is not late. Keys
 /// being read, and all keys during an incrementally answered `EXEC`, are invalidated only after all replies.
 #[inline]
-fn would_delay_invalidation(state: &Connection, called: &'static Command, args: Args<'_>) -> bool {
+fn would_delay_invalidation(state: &Connection, command: &'static Command, args: Args<'_>) -> bool {
     let Some(tracking) = state.tracking.as_ref().filter(|_| state.batch.in_flight > 0) else {
         return false;
     };
     if !tracking.in_flight_read_keys.is_empty() {
-        return state.is_writing() || may_write(state, called);
+        return state.is_writing() || may_write(state, command);
     }
-    let reads = called.has(Flags::READONLY) || called.runs_script();
-    let is_in_pieces = called.id == Id::EXEC
+    let reads = command.has(Flags::READONLY) || command.runs_script();
+    let is_in_pieces = command.id == Id::EXEC
         && state.multi.queued.as_ref().is_some_and(|it| !it.keyless_commands.is_empty());
     state.is_writing()
-        && (is_in_pieces || reads && keys::find(called, args).any(|key| tracking.would_track(key)))
+        && (is_in_pieces || reads && keys::find(command, args).any(|key| tracking.would_track(key)))
 }
 
 /// Whether a command is executed at once, not queued, after `MULTI`.

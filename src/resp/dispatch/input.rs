@@ -94,12 +94,12 @@ impl Gateway {
         parser: &RequestParser,
         bytes: &[u8],
     ) -> usize {
-        let (taken, passing) = parser.stream_rest().expect("the caller has looked");
-        let (long, refusal) =
-            LongCommand::begin(Args::new(parser, bytes), passing, self.size_limits());
+        let (taken, stream) = parser.stream_rest().expect("the caller has looked");
+        let (long, error) =
+            LongCommand::begin(Args::new(parser, bytes), stream, self.size_limits());
         state.input.long_command = Some(Box::new(long));
-        if let Some(refusal) = refusal {
-            self.reject_oversized(state, refusal);
+        if let Some(error) = error {
+            self.reject_oversized(state, error);
         }
         taken
     }
@@ -110,7 +110,7 @@ impl Gateway {
         let mut rest = bytes;
         while let Some(long) = &mut state.input.long_command {
             match long.consume(&mut rest, self.size_limits()) {
-                Ok(Some(refusal)) => self.reject_oversized(state, refusal),
+                Ok(Some(rejection)) => self.reject_oversized(state, rejection),
                 Ok(None) => break,
                 Err(error) => {
                     self.fail_protocol(state, error);
@@ -120,7 +120,7 @@ impl Gateway {
         }
         let is_over = match state.input.long_command.as_deref() {
             Some(LongCommand::Complete(..)) => true,
-            Some(LongCommand::Refused(passing)) if passing.is_finished() => {
+            Some(LongCommand::Refused(stream)) if stream.is_finished() => {
                 state.input.long_command = None;
                 true
             }
@@ -133,8 +133,8 @@ impl Gateway {
     #[cold]
     fn execute_long_command(&mut self, state: &mut Connection) -> bool {
         let long = state.input.long_command.take().expect("the caller has looked");
-        let LongCommand::Complete(places, buffer) = &*long else { unreachable!("it has ended") };
-        if self.execute(state, Args::from_long_command(places, buffer)) == Verdict::Wait {
+        let LongCommand::Complete(ranges, buffer) = &*long else { unreachable!("it has ended") };
+        if self.execute(state, Args::from_long_command(ranges, buffer)) == Verdict::Wait {
             state.input.long_command = Some(long);
         }
         state.input.long_command.is_none() && state.batch.in_flight == 0
@@ -196,10 +196,10 @@ impl Gateway {
             }
             if state.multi.exec.is_some() {
                 state.multi.is_in_exec = true;
-                let verdict = self.resume_exec(state);
+                let status = self.resume_exec(state);
                 state.multi.is_in_exec = false;
                 state.maybe_release_pushes();
-                match verdict {
+                match status {
                     Verdict::Wait => break,
                     _ => continue,
                 }
@@ -260,7 +260,7 @@ impl Gateway {
     pub(super) fn serve_client(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let Some(mut state) = self.cx.connections.take_out(connection) else { return };
         self.execute_input(&mut state, bytes);
-        self.cx.regulate_input(&mut state);
+        self.cx.throttle_input(&mut state);
         if let Some(bytes) = state.take_memory_report() {
             self.cx.outbox.emit(Output::ClientMemory { connection, bytes });
         }

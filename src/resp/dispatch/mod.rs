@@ -5,7 +5,7 @@ mod delivery;
 mod events;
 mod execute;
 mod input;
-mod script_notes;
+mod script_events;
 mod sizes;
 mod transaction;
 mod users;

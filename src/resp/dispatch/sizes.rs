@@ -25,11 +25,11 @@ const EMPTY_KEY: &str =
 pub(super) fn check_sizes(
     cx: &Context,
     state: &Connection,
-    called: &'static Command,
+    command: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
     if args.is_long() || !cx.rules.has_long_values() {
-        check_all_sizes(cx, state, called, args)
+        check_all_sizes(cx, state, command, args)
     } else {
         Ok(())
     }
@@ -39,13 +39,13 @@ pub(super) fn check_sizes(
 fn check_all_sizes(
     cx: &Context,
     state: &Connection,
-    called: &'static Command,
+    command: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    // Earlier releases pass an empty key on only within a transaction, and their tools do not expect one.
+    // Earlier releases accept an empty key only inside a transaction, and their tools do not expect one.
     let takes_empty =
-        cx.rules.has_long_values() || called.runs_script() || state.multi.queued.is_some();
-    for key in keys::find(called, args) {
+        cx.rules.has_long_values() || command.runs_script() || state.multi.queued.is_some();
+    for key in keys::find(command, args) {
         match key.len() {
             0 if !takes_empty => return Err(EMPTY_KEY.into()),
             length if length > LONG_KEY_MAX && args.is_long() => {
@@ -56,12 +56,12 @@ fn check_all_sizes(
     }
     // Reject a command above `maxmemory` here: each group sees only its part, and would evict the whole cache for it.
     let exceeds = |limit| args.size() as u64 > limit;
-    if called.has(Flags::DENYOOM) && maxmemory(&cx.stored).is_some_and(exceeds) {
+    if command.has(Flags::DENYOOM) && maxmemory(&cx.stored).is_some_and(exceeds) {
         return Err(ABOVE_MAXMEMORY.into());
     }
     let is_short =
         || args.size() <= CONTROL_COMMAND_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
-    match called.id {
+    match command.id {
         Id::ONCE => match Command::named(args.at(ONCE_INNER_INDEX))
             .map(|it| it.resolve_subcommand(args.get(ONCE_INNER_INDEX + 1)))
         {
@@ -73,8 +73,8 @@ fn check_all_sizes(
             _ => Ok(()),
         },
         Id::ECHO | Id::PING | Id::WATCH => Ok(()),
-        _ if called.runs_script() && args.at(1).len() > VALUE_MAX => Err(SCRIPT_TOO_LARGE.into()),
-        id if id.is_keyed() || called.runs_script() || called.publishes() || is_short() => Ok(()),
+        _ if command.runs_script() && args.at(1).len() > VALUE_MAX => Err(SCRIPT_TOO_LARGE.into()),
+        id if id.is_keyed() || command.runs_script() || command.publishes() || is_short() => Ok(()),
         _ => Err(CONTROL_COMMAND_TOO_LARGE.into()),
     }
 }

@@ -6,7 +6,7 @@ use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::{Limits, RequestParser};
 
 use crate::commands::write_queued_script;
-use crate::connection::{Connection, SHORT_COMMAND_MAX, Shape};
+use crate::connection::{Connection, ReplyShape, SHORT_COMMAND_MAX};
 use crate::context::write_call_prefix;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
@@ -22,9 +22,9 @@ const NOT_EXECUTED_ERROR: &str = "ERR not executed: the first command of the tra
 
 /// Whether a command is rejected inside `MULTI`, although Redis may allow it. A non-atomic flush or `ONCE` could not
 /// keep its position in the transaction. The other commands would change the number of replies.
-fn is_forbidden_in_multi(called: &'static Command, args: Args<'_>) -> bool {
-    match called.id {
-        Id::Transaction(_) => called.id != Id::UNWATCH,
+fn is_forbidden_in_multi(command: &'static Command, args: Args<'_>) -> bool {
+    match command.id {
+        Id::Transaction(_) => command.id != Id::UNWATCH,
         Id::CLIENT_REPLY => !args.is_word(2, "on"),
         id => matches!(
             id,
@@ -37,11 +37,11 @@ impl Gateway {
     pub(super) fn queue_for_exec(
         &mut self,
         state: &mut Connection,
-        called: &'static Command,
+        resolved: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
-        let (command, mode) = (called.container(), state.mode());
-        let (mut writes, mut rest) = (called.has(Flags::WRITE), args.skip(1));
+        let (command, mode) = (resolved.container(), state.mode());
+        let (mut writes, mut rest) = (resolved.has(Flags::WRITE), args.skip(1));
         if command.runs_script() {
             let database =
                 state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
@@ -57,28 +57,28 @@ impl Gateway {
         }
         let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
         let head = &mut self.cx.calls.buffer;
-        match called.id {
+        match resolved.id {
             _ if command.runs_script() => {
                 let slots = declared_keys(command, args).map(Slot::of_key);
-                transaction.add_call(called, args, head, rest, slots);
+                transaction.add_call(resolved, args, head, rest, slots);
             }
             id if !matches!(id, Id::Transaction(_))
-                && keys::find(called, args).next().is_some() =>
+                && keys::find(resolved, args).next().is_some() =>
             {
                 write_call_prefix(mode.scope_of(command, transaction.database), command, head);
-                let slots = keys::find(called, args).map(Slot::of_key);
-                transaction.add_call(called, args, head, rest, slots);
+                let slots = keys::find(resolved, args).map(Slot::of_key);
+                transaction.add_call(resolved, args, head, rest, slots);
             }
-            _ if called.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
+            _ if resolved.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
                 let head = keyspace_prefix(transaction.database);
-                transaction.add_call(called, args, &head, args, std::iter::empty());
-                if called.is_read() {
+                transaction.add_call(resolved, args, &head, args, std::iter::empty());
+                if resolved.is_read() {
                     let request = args.to_request();
                     transaction.keyless_bytes += request.len();
                     transaction.keyspace_reads.push((transaction.command_count, request));
                 }
             }
-            _ if is_forbidden_in_multi(called, args) => {
+            _ if is_forbidden_in_multi(resolved, args) => {
                 return self.cx.reject(state, command, NOT_ALLOWED_IN_MULTI);
             }
             id => {
@@ -94,7 +94,7 @@ impl Gateway {
             }
         }
         transaction.command_count += 1;
-        transaction.has_publish |= called.publishes();
+        transaction.has_publish |= resolved.publishes();
         transaction.may_write |= writes;
         if transaction.size() > self.cx.stats.parameters.get_usize(Parameter::QueryBufferMax) {
             return self.cx.reject(state, command, TXN_TOO_LARGE);
@@ -115,11 +115,11 @@ impl Gateway {
         if exec.answered_count == exec.command_count {
             return Verdict::Done;
         }
-        let verdict = self.exec_next(state, &mut exec);
-        if verdict == Verdict::Wait || exec.answered_count < exec.command_count {
+        let status = self.exec_next(state, &mut exec);
+        if status == Verdict::Wait || exec.answered_count < exec.command_count {
             state.multi.exec = Some(exec);
         }
-        verdict
+        status
     }
 
     fn exec_next(&mut self, state: &mut Connection, exec: &mut ExecProgress) -> Verdict {
@@ -127,18 +127,18 @@ impl Gateway {
             return Verdict::Wait;
         }
         if let Some((_, request)) =
-            exec.keyless_commands.pop_front_if(|(place, _)| *place == exec.answered_count)
+            exec.keyless_commands.pop_front_if(|(position, _)| *position == exec.answered_count)
         {
             let limits = Limits { argument_max: request.len(), ..IN_PLACE_LIMITS };
             let mut parser = RequestParser::default();
             parser.step(&request, &limits).expect("of our own making");
-            let verdict = self.execute(state, Args::new(&parser, &request));
-            if verdict == Verdict::Wait {
+            let status = self.execute(state, Args::new(&parser, &request));
+            if status == Verdict::Wait {
                 exec.keyless_commands.push_front((exec.answered_count, request));
             } else {
                 exec.answered_count += 1;
             }
-            return verdict;
+            return status;
         }
         match &mut exec.keyed_call {
             ExecCall::InFlight => return Verdict::Wait,
@@ -152,21 +152,21 @@ impl Gateway {
             &mut ExecCall::Unsent(command, plan, ref mut work) => {
                 let work = std::mem::take(&mut **work);
                 exec.keyed_call = ExecCall::InFlight;
-                let verdict = self.router.begin_work(
+                let status = self.router.begin_work(
                     &mut self.cx,
                     state,
                     command,
-                    Shape::PartialExec,
+                    ReplyShape::PartialExec,
                     plan,
                     work,
                 );
-                if verdict != Verdict::InFlight {
+                if status != Verdict::InFlight {
                     let failure =
                         Failure::Redis(ErrorClass::Invalid, NOT_EXECUTED_ERROR.to_owned());
                     exec.keyed_call = ExecCall::Failed(failure);
                     exec.answered_count += 1;
                 }
-                return verdict;
+                return status;
             }
         }
         exec.answered_count += 1;

@@ -11,22 +11,22 @@ use sunstar_client::Credentials;
 use crate::access::recheck_calls;
 use crate::blocking::unblock;
 use crate::commands::apply_settings;
-use crate::connection::Cancel;
+use crate::connection::CancelReason;
 use crate::gateway::Gateway;
 
 impl Gateway {
     /// Checks clients against this ACL state from now on. Call it again whenever that state has changed.
     pub fn set_acl(&mut self, shared: &Rc<RefCell<Acl>>) {
-        let guard = shared.borrow();
+        let acl = shared.borrow();
         self.acl.set_acl(shared);
-        apply_settings(self, guard.users().version(), guard.users().settings());
-        let (name, key) = guard.node_credentials();
+        apply_settings(self, acl.users().version(), acl.users().settings());
+        let (name, key) = acl.node_credentials();
         self.cx.calls.client.set_credentials(Some(Credentials::new(name, key)));
         for id in self.cx.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
             let state = self.cx.connections.get_mut(id).expect("listed above");
             state.auth.blocked_since = None;
             let earlier = state.auth.login.take();
-            match earlier.as_ref().map(|login| guard.refresh_login(login)) {
+            match earlier.as_ref().map(|login| acl.refresh_login(login)) {
                 Some(Some(renewed))
                     if earlier.as_ref().is_some_and(|it| renewed.is_unchanged_since(it)) =>
                 {
@@ -39,15 +39,14 @@ impl Gateway {
                 }
                 Some(renewed) => state.auth.login = renewed,
                 None => {
-                    state.auth.login = guard
-                        .anonymous_login()
-                        .filter(|_| !guard.blocks_ip(state.client.address.ip()));
+                    state.auth.login =
+                        acl.anonymous_login().filter(|_| !acl.blocks_ip(state.client.address.ip()));
                 }
             }
             self.recheck_permissions(id);
         }
         self.cx.release_postponed();
-        drop(guard);
+        drop(acl);
         self.acl.limit_acl_log(&self.cx);
     }
 
@@ -60,7 +59,7 @@ impl Gateway {
         let call = state.blocking.in_group.as_ref().and_then(|it| arguments_of(&it.wait.command));
         let may_listen = state.subscriber.as_ref().is_none_or(|own| own.is_permitted(user));
         if recheck_calls(user, call).is_err() {
-            unblock(&mut self.cx, id, Cancel::PermissionDenied);
+            unblock(&mut self.cx, id, CancelReason::PermissionDenied);
         }
         if !may_listen {
             self.pops.close_client(&mut self.cx, id);

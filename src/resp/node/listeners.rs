@@ -27,7 +27,7 @@ impl RedisMode {
         matches!(self, Self::Plain)
     }
 
-    /// The scope of a command whose named keys share a slot. The patterns of a plain client's `SORT` may name others.
+    /// Returns the scope of a single-slot command. A non-cluster client's `SORT` patterns may reach other slots.
     #[inline]
     pub(crate) const fn scope_of(self, command: &Command, database: u8) -> Scope {
         Scope {

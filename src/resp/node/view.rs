@@ -155,7 +155,7 @@ impl View {
     /// Returns the node that clients see as the master of `group`: its leader, or else its preferred leader.
     ///
     /// A node without a Redis address has a stand-in, which forwards: the first member with one, else the first node.
-    pub(crate) fn primary(&self, group: GroupId) -> Option<NodeId> {
+    pub(crate) fn master_of(&self, group: GroupId) -> Option<NodeId> {
         let info = self.map.group(group);
         let primary = self.leader(group).or(info.map(|info| info.preferred_leader))?;
         let is_up_with = |node: &NodeId, address: bool| {
@@ -171,11 +171,11 @@ impl View {
     /// Whether this node reaches no majority of the nodes, and lacks a leader for some slots.
     pub(crate) fn is_in_minority(&self) -> bool {
         let down = self.nodes.values().filter(|node| !node.is_up).count();
-        let is_unled = |(_, _, group)| self.leader(group).is_none();
-        2 * down >= self.map.nodes.len() && self.map.ranges().into_iter().any(is_unled)
+        let lacks_leader = |(_, _, group)| self.leader(group).is_none();
+        2 * down >= self.map.nodes.len() && self.map.ranges().into_iter().any(lacks_leader)
     }
 
-    /// Whether the nodes that this one does not reach are a majority, and may serve slots that lack a leader here.
+    /// Whether a majority of the nodes is unreachable, and may be serving slots for which this node knows no leader.
     pub(crate) fn is_majority_unreachable(&self) -> bool {
         let down = self.nodes.values().filter(|node| !node.is_up).count();
         2 * down > self.map.nodes.len() && self.is_in_minority()

@@ -63,11 +63,11 @@ impl Monitors {
         &mut self,
         cx: &mut Context,
         state: &Connection,
-        called: &'static Command,
+        command: &'static Command,
         args: Args<'_>,
     ) {
-        if self.is_active() && !called.has(Flags::ADMIN) && !state.multi.is_in_exec {
-            self.show_redacted(cx, state, called.id, args);
+        if self.is_active() && !command.has(Flags::ADMIN) && !state.multi.is_in_exec {
+            self.show_redacted(cx, state, command.id, args);
         }
     }
 
@@ -79,7 +79,7 @@ impl Monitors {
     }
 
     /// Writes the `MONITOR` line for a command that a script has run.
-    pub(crate) fn show_scripted(&mut self, cx: &Context, database: u8, call: &[u8]) {
+    pub(crate) fn show_script_call(&mut self, cx: &Context, database: u8, call: &[u8]) {
         if let Some(arguments) = arguments_of(call).filter(|_| self.is_active()) {
             self.write_line(cx, database, &"lua", &arguments);
         }
@@ -94,19 +94,19 @@ impl Monitors {
     ) {
         let ((seconds, micros), lines) = (cx.unix_time(), &mut self.lines);
         write!(lines, "+{seconds}.{micros:06} [{database} {origin}]").expect("fits");
-        let mut room = SHOWN_BYTES_MAX;
+        let mut remaining = SHOWN_BYTES_MAX;
         for (at, argument) in arguments.iter().enumerate() {
-            if room == 0 {
+            if remaining == 0 {
                 write!(lines, " \"... ({} more arguments)\"", arguments.len() - at).expect("fits");
                 break;
             }
             lines.push_str(" \"");
-            let (shown, more) = argument.split_at(argument.len().min(room));
+            let (shown, more) = argument.split_at(argument.len().min(remaining));
             push_escaped(shown, lines);
             if !more.is_empty() {
                 write!(lines, "... ({} more bytes)", more.len()).expect("fits");
             }
-            room = room.saturating_sub(shown.len() + 1);
+            remaining = remaining.saturating_sub(shown.len() + 1);
             lines.push('"');
         }
         lines.push_str("\r\n");

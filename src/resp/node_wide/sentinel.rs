@@ -33,7 +33,7 @@ pub(crate) struct Sentinel {
     /// When the next announcement is due; set if the view has changed since the last one.
     announce_at: Option<Time>,
     /// How often the announcement was delayed since a node last went up or down.
-    announce_delays: u32,
+    delay_count: u32,
 }
 
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub(crate) struct Announcement {
 }
 
 /// Returns the node that Sentinel clients are sent to, or `None` if this node cannot determine one.
-pub(crate) fn master_of(cx: &Context) -> Option<NodeId> {
+pub(crate) fn choose_master(cx: &Context) -> Option<NodeId> {
     let view = &cx.view;
     let can_serve = |&node: &NodeId| {
         plain_nodes(view).any(|it| it.0 == node)
@@ -78,7 +78,7 @@ pub(crate) fn reported_master(cx: &Context, listener: Listener) -> Option<(&str,
     if !listener.redis_mode.proxies() || !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
         return None;
     }
-    let master = master_of(cx).filter(|&master| master != cx.view.node)?;
+    let master = choose_master(cx).filter(|&master| master != cx.view.node)?;
     cx.view.plain_address(master, cx.listeners.plain_position(listener))
 }
 
@@ -111,7 +111,7 @@ impl Sentinel {
         }
         self.announced_master = self.announced_master.or_else(|| old.largest_group_leader());
         if have_nodes_changed || self.announce_at.is_none() {
-            (self.announce_at, self.announce_delays) = (Some(cx.now + VIEW_SETTLE_TIME), 0);
+            (self.announce_at, self.delay_count) = (Some(cx.now + VIEW_SETTLE_TIME), 0);
         }
     }
 
@@ -126,9 +126,9 @@ impl Sentinel {
         let is_up = |node| plain_nodes(view).any(|it| it.0 == node);
         // All nodes are to name the same master, so the announcement waits for an election.
         let leader = view.largest_group_leader();
-        if !cx.has_majority() || leader.is_none() && self.announce_delays < ANNOUNCE_DELAYS_MAX {
-            (self.announce_at, self.announce_delays) =
-                (Some(cx.now + VIEW_SETTLE_TIME), self.announce_delays.saturating_add(1));
+        if !cx.has_majority() || leader.is_none() && self.delay_count < ANNOUNCE_DELAYS_MAX {
+            (self.announce_at, self.delay_count) =
+                (Some(cx.now + VIEW_SETTLE_TIME), self.delay_count.saturating_add(1));
             return None;
         }
         let master =
@@ -137,11 +137,11 @@ impl Sentinel {
             .announced_master
             .replace(master)
             .filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
-        let mut news = Announcement { master, events: Vec::new(), has_new_node: false };
+        let mut update = Announcement { master, events: Vec::new(), has_new_node: false };
         for (&node, known) in &mut self.nodes {
             let now = if is_up(node) { NodeStatus::Up } else { NodeStatus::Down };
             let before = std::mem::replace(&mut known.announced_status, now);
-            news.has_new_node |= now == NodeStatus::Up && before != now;
+            update.has_new_node |= now == NodeStatus::Up && before != now;
             let events: &[SentinelEvent] = match (before, now) {
                 _ if node == master => &[],
                 (NodeStatus::Down, NodeStatus::Down) => &[],
@@ -151,10 +151,10 @@ impl Sentinel {
                 (NodeStatus::New, _) => &[SentinelEvent::NewReplica],
                 (NodeStatus::Up, _) => &[],
             };
-            news.events.extend(events.iter().map(|&event| (event, known.addresses.clone())));
+            update.events.extend(events.iter().map(|&event| (event, known.addresses.clone())));
         }
         self.nodes.retain(|node, _| view.nodes.contains_key(node));
-        Some(news)
+        Some(update)
     }
 }
 

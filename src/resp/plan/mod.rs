@@ -1,35 +1,35 @@
-//! Which route a command takes, and the calls that it becomes: values without I/O, which connections keep and `routing` sends.
+//! Plans each command's route and builds its calls, without I/O. Connections store the calls, and `routing` sends them.
 //!
 //! ```text
 //! command ─▶ summary ─┐
-//!                     ├─▶ planner ─▶ Plan ─▶ the burst admits it, or it waits ─▶ `routing` sends its calls
+//!                     ├─▶ planner ─▶ Plan ─▶ the batch admits it, or it waits ─▶ `routing` sends its calls
 //! PlanContext ────────┘
 //! ```
 
-mod outline;
+mod access_set;
 mod planner;
 mod policy;
-mod reach;
 mod reply;
 mod route;
 mod sources;
 mod split;
 mod steps;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod transaction;
 mod watch;
 mod work;
 
-pub(crate) use outline::{Summary, Traits, block_timeout, is_one_slot};
+pub(crate) use access_set::{Access, AccessMode, AccessSet};
 pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_work};
-pub(crate) use policy::{CrossGroupPolicy, Order, RoutingPolicy};
-pub(crate) use reach::{Access, AccessMode, AccessSet};
+pub(crate) use policy::{CrossGroupPolicy, OrderScope, RoutingPolicy};
 pub(crate) use reply::ExecReply;
 pub(crate) use route::{CallKind, Plan, ReadValidation, Route, Routing, Sharing, WaitSite};
 pub(crate) use sources::{ScriptSource, ScriptSources, hash_prefix_of};
 pub(crate) use split::{ABORTED, SplitCommand};
 pub(crate) use steps::{MergeInfo, Request, Step, Steps};
+pub(crate) use summary::{Summary, Traits, block_timeout, is_one_slot};
 pub(crate) use transaction::{ExecCall, ExecProgress, MultiState, Transaction};
 pub(crate) use watch::{WATCHED_BYTES_MAX, WatchedKey, Watchlist};
 pub(crate) use work::Work;

@@ -9,10 +9,10 @@
 
 use sunstar_base::Rules;
 
-use super::outline::{Summary, Traits};
-use super::policy::{CrossGroupPolicy, Order, RoutingPolicy};
-use super::reach::{Access, AccessMode};
+use super::access_set::{Access, AccessMode};
+use super::policy::{CrossGroupPolicy, OrderScope, RoutingPolicy};
 use super::route::{CallKind, Plan, ReadValidation, Route, Routing, Sharing, WaitSite};
+use super::summary::{Summary, Traits};
 use crate::node::{Outages, RedisMode, View};
 
 /// The maximum bytes that a scope and an upper-case name add to a command's arguments.
@@ -47,7 +47,7 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) wants_read_keys: bool,
     /// Whether a group has answered a multi-slot (`ACROSS`) call, which proves that the cluster version supports them.
     pub(crate) supports_multi_slot: bool,
-    /// A script on one of the work's slots has just been committed across groups, and still has its locks.
+    /// Whether a cross-group script that has just committed still holds locks on one of the command's slots.
     pub(crate) is_releasing_locks: bool,
 }
 
@@ -68,15 +68,15 @@ pub(crate) fn plan_work(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 #[inline(always)]
 fn plan_one_slot(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let names_all = !work.has(Traits::ANY_KEYS | Traits::TRANSACTION | Traits::ONCE);
-    let (way, slot) = (work.access_mode(), work.slots[0]);
-    let reach = if names_all { way.on_slot(slot) } else { way.via_slot(slot) };
+    let (mode, slot) = (work.access_mode(), work.slots[0]);
+    let access = if names_all { mode.on_slot(slot) } else { mode.via_slot(slot) };
     let plain = Plan {
         is_exclusive: work.size + CALL_PREFIX_BYTES > at.call_bytes_max,
-        ..Plan::new(Route::OneGroup(CallKind::Plain), reach)
+        ..Plan::new(Route::OneGroup(CallKind::Plain), access)
     };
     match at.routing {
         Routing::MultiGroup | Routing::Locked if may_join_locked_batch(work, at) => {
-            Plan::new(Route::LockedBatch, reach)
+            Plan::new(Route::LockedBatch, access)
         }
         Routing::Merged { .. } if !work.traits.contains(Traits::READS | Traits::UNLOGGED) => {
             plan_shared_commit(work, at, true).unwrap_or(plain)
@@ -88,9 +88,9 @@ fn plan_one_slot(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 #[inline]
 fn may_join_locked_batch(work: Summary<'_>, at: PlanContext<'_>) -> bool {
     let needs_order = match at.pipeline_order() {
-        Order::None => false,
-        Order::Group => !at.is_single_group,
-        Order::Slot => true,
+        OrderScope::None => false,
+        OrderScope::Group => !at.is_single_group,
+        OrderScope::Slot => true,
     };
     needs_order && !work.has(Traits::DIRECT) && !at.exceeds_frame(work)
 }
@@ -114,7 +114,7 @@ fn plan_slow_path(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 fn plan_scan(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if work.has(Traits::KEYSPACE) && at.is_atomic() {
         Plan::exclusive(Route::ValidatedRead(ReadValidation::KeySetUnchanged), AccessMode::Read)
-    } else if at.pipeline_order() != Order::None && at.has_many_groups() {
+    } else if at.pipeline_order() != OrderScope::None && at.has_many_groups() {
         Plan::new(Route::ValidatedRead(ReadValidation::WaitForLocks), AccessMode::Read.into())
     } else {
         Plan::new(Route::Split, AccessMode::Read.into())
@@ -142,10 +142,10 @@ fn plan_atomic(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if let Some(plan) = plan_shared_commit(work, at, is_local) {
         return plan;
     }
-    let is_chained = is_local && at.pipeline_order() == Order::Group && !work.has(Traits::TRY);
+    let is_chained = is_local && at.pipeline_order() == OrderScope::Group && !work.has(Traits::TRY);
     let needs_commit = Traits::ANY_KEYS | Traits::DEPENDENT | Traits::KEYSPACE;
     let route = if is_local && !work.has(Traits::WOKEN) {
-        Route::OneGroup(CallKind::Tentative {
+        Route::OneGroup(CallKind::Optimistic {
             blocks_pipeline: is_chained && at.rules.stops_chains(),
         })
     } else if work.has(Traits::READS) && !work.has(needs_commit) {
@@ -180,7 +180,7 @@ fn fits_one_group(work: Summary<'_>, at: PlanContext<'_>) -> bool {
         return at.is_single_group
             || at.view.are_in_one_group(work.slots) && !at.is_releasing_locks;
     }
-    // At cluster version 4 only a commit finds out whether a flush is too large (`routing/commit/legacy.rs`).
+    // At cluster version 4 only a commit finds out whether a flush is too large (`routing/commit/size_probes.rs`).
     let is_harmless = work.has(Traits::TRANSACTION | Traits::READS) && !at.has_many_groups();
     at.is_single_group && (is_harmless || at.rules.commits_without_limits())
 }
@@ -190,8 +190,8 @@ fn fits_one_group(work: Summary<'_>, at: PlanContext<'_>) -> bool {
 fn plan_shared_commit(work: Summary<'_>, at: PlanContext<'_>, is_local: bool) -> Option<Plan> {
     // A script may use any key, so its keys cannot be locked in advance. Cross-group scripts are ordered by a commit
     // instead.
-    let is_scattered = matches!(at.routing, Routing::MultiGroup | Routing::Merged { .. });
-    let needs_commit = !is_local || work.has(Traits::ANY_KEYS) && is_scattered;
+    let is_multi_group = matches!(at.routing, Routing::MultiGroup | Routing::Merged { .. });
+    let needs_commit = !is_local || work.has(Traits::ANY_KEYS) && is_multi_group;
     let may_delegate =
         is_local && at.rules.prepares_groups() && !work.has(Traits::KEYLESS | Traits::DEPENDENT);
     let own = if may_delegate { Sharing::ScriptInGroup } else { Sharing::Pipeline };
@@ -224,7 +224,7 @@ const fn may_share_commit(work: Summary<'_>, at: PlanContext<'_>) -> bool {
 fn plan_without_commit(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let is_strict = at.policy.cross_group == CrossGroupPolicy::Refuse;
     if work.has(Traits::KEYSPACE) && !work.has(Traits::TRANSACTION) {
-        // Splitting by slot is harmless for a flush. It is not for `SWAPDB`, which is split unless policy forbids it.
+        // A flush can safely be split by slot. `SWAPDB` cannot, but is split anyway unless the policy forbids it.
         let is_refused = is_strict && work.has(Traits::INDIVISIBLE) && !at.is_single_group;
         return Plan::exclusive(
             if is_refused { Route::CrossSlot } else { Route::Split },
@@ -251,7 +251,7 @@ impl PlanContext<'_> {
     }
 
     #[inline]
-    fn pipeline_order(self) -> Order {
+    fn pipeline_order(self) -> OrderScope {
         self.policy.ordering(self.redis_mode, self.rules, self.view.map.groups.len())
     }
 
@@ -285,7 +285,7 @@ impl Plan {
         Self { route, access, is_exclusive: false, sharing: Sharing::Never, reports_reads: false }
     }
 
-    fn exclusive(route: Route, way: AccessMode) -> Self {
-        Self { is_exclusive: true, ..Self::new(route, way.into()) }
+    fn exclusive(route: Route, mode: AccessMode) -> Self {
+        Self { is_exclusive: true, ..Self::new(route, mode.into()) }
     }
 }

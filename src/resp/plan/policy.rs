@@ -23,7 +23,7 @@ pub(crate) enum CrossGroupPolicy {
 
 /// Which pipelined commands keep their order if they are sent at once. Any other mix must lock its keys first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum OrderScope {
     /// No order is kept between slots, as in Redis Cluster, so all commands are sent at once.
     #[default]
     None,
@@ -42,13 +42,13 @@ impl RoutingPolicy {
 
     /// Returns how pipelines are ordered on a listener in this `mode`, given the number of groups.
     #[inline]
-    pub(crate) const fn ordering(self, mode: RedisMode, rules: Rules, groups: usize) -> Order {
+    pub(crate) const fn ordering(self, mode: RedisMode, rules: Rules, groups: usize) -> OrderScope {
         if !(self.orders_pipelines && self.is_atomic(mode)) {
-            Order::None
+            OrderScope::None
         } else if rules.stops_chains() || groups == 1 {
-            Order::Group
+            OrderScope::Group
         } else {
-            Order::Slot
+            OrderScope::Slot
         }
     }
 }

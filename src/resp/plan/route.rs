@@ -1,6 +1,6 @@
 //! The routes that the planner chooses among.
 
-use super::reach::{Access, AccessMode};
+use super::access_set::{Access, AccessMode};
 
 /// How one command or transaction is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(crate) enum CallKind {
     MultiSlot { may_split: bool },
     /// An optimistic call to the group that seems to own all keys. If it lacks one, a cross-group commit follows. The
     /// flag makes later pipelined commands wait for that commit.
-    Tentative { blocks_pipeline: bool },
+    Optimistic { blocks_pipeline: bool },
 }
 
 /// The consistency check of a cross-group read.
@@ -51,9 +51,9 @@ pub(crate) enum CallKind {
 pub(crate) enum ReadValidation {
     /// None of the named keys has changed between two rounds (`routing/stamped_read.rs`). Otherwise a commit follows.
     KeysUnchanged,
-    /// No key was created or deleted while all slots were read (`routing/census.rs`). Otherwise a commit follows.
+    /// No key was added or removed during the scan (`routing/consistent_scan.rs`). Otherwise it is retried as a commit.
     KeySetUnchanged,
-    /// Each read waits for the pipeline locks that were held when it started (`routing/survey.rs`).
+    /// Each read waits for the pipeline locks that were held when it started (`routing/lock_aware_scan.rs`).
     WaitForLocks,
 }
 

@@ -23,10 +23,10 @@ pub(crate) struct ScriptSource {
 pub(crate) struct ScriptSources {
     /// Each source, by the number of the command that names it.
     by_command: BTreeMap<usize, Rc<ScriptSource>>,
-    names: BTreeSet<Name>,
+    hashes: BTreeSet<Name>,
     /// The size of all sources, counting each once; `repeated_bytes` counts each as often as it is named.
     bytes: usize,
-    repeated_bytes: usize,
+    bytes_with_repeats: usize,
 }
 
 impl ScriptSource {
@@ -50,8 +50,8 @@ impl ScriptSource {
 impl ScriptSources {
     pub(crate) fn add(&mut self, command: usize, source: Rc<ScriptSource>) {
         let size = source.bytes();
-        self.bytes += if self.names.insert(source.name) { size } else { 0 };
-        self.repeated_bytes += size;
+        self.bytes += if self.hashes.insert(source.name) { size } else { 0 };
+        self.bytes_with_repeats += size;
         self.by_command.insert(command, source);
     }
 
@@ -70,7 +70,7 @@ impl ScriptSources {
 
     /// Returns the total size of the sources if each command is sent as a separate call.
     pub(crate) const fn repeated_bytes(&self) -> usize {
-        self.repeated_bytes
+        self.bytes_with_repeats
     }
 
     /// Returns the call prefix that includes the sources of all commands.
@@ -91,9 +91,9 @@ impl ScriptSources {
 }
 
 /// Returns the call prefix that refers to these sources by hash. The texts are passed to the client core separately.
-pub(crate) fn hash_prefix_of(lent: &[Rc<ScriptSource>]) -> Vec<u8> {
+pub(crate) fn hash_prefix_of(scripts: &[Rc<ScriptSource>]) -> Vec<u8> {
     let mut head = Vec::new();
-    sources::write(lent.iter().map(|it| (&it.name, &[][..])), &mut head);
+    sources::write(scripts.iter().map(|it| (&it.name, &[][..])), &mut head);
     head
 }
 

@@ -13,13 +13,13 @@ use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::elements_of;
 
-use super::outline::{IN_FLIGHT_BYTES_MAX, SLOT_CALL_OVERHEAD, Traits, is_one_slot};
 use super::sources::ScriptSources;
 use super::steps::{Step, Steps};
+use super::summary::{IN_FLIGHT_BYTES_MAX, SLOT_CALL_OVERHEAD, Traits, is_one_slot};
 use super::watch::exec_call;
 use super::work::Work;
 use crate::protocol::{
-    BAD_REPLY, CallResult, ErrorClass, Executed, Failure, Refusal, Rope, SharedBytes,
+    BAD_REPLY, CallResult, ErrorClass, Failure, PartialEffect, Refusal, Rope, SharedBytes,
 };
 
 /// The most arguments that precede a command's first one in a call: its scope and its name.
@@ -54,7 +54,7 @@ struct SlotCall {
     call: Rope,
     /// The bytes that this call counts against the in-flight limit, once it is sent.
     size: usize,
-    /// For each command in the part: that command's number, and the positions of its keys that are in this slot.
+    /// For each command in this slot's call: its index, and the positions of its keys that are in this slot.
     commands: Vec<(usize, Vec<usize>)>,
 }
 
@@ -105,11 +105,11 @@ impl SplitCommand {
             self.add_slot_call(slot, calls, [call].into_iter(), Vec::new());
             return Some(MergedReply::AnyOne(None));
         }
-        let places: Vec<_> = calls.arguments(call.clone()).collect();
+        let spans: Vec<_> = calls.arguments(call.clone()).collect();
         let first: Vec<_> =
-            places.iter().take(PREFIX_ARGUMENTS_MAX + 1).map(|it| calls.get(it.clone())).collect();
+            spans.iter().take(PREFIX_ARGUMENTS_MAX + 1).map(|it| calls.get(it.clone())).collect();
         let name = first.len() - unscoped(&first).len();
-        let (head, rest) = (call.start..places[name].end, &places[name + 1..]);
+        let (head, rest) = (call.start..spans[name].end, &spans[name + 1..]);
         let (width, sum) = match Command::by_name(first[name])?.id {
             // The last key has no value. Send `MSET` without arguments instead, so that a group returns the arity error.
             Id::MSET if rest.len() % 2 == 1 => return self.add(calls, head, &[], anywhere),
@@ -248,7 +248,7 @@ impl SplitCommand {
     pub(crate) fn into_replies(self) -> Result<Vec<Rope>, Failure> {
         match self.error {
             Some(error) if self.has_executed && !self.is_read => {
-                Err(Failure::partly_executed(Executed::SomeKeys, error))
+                Err(Failure::partly_executed(PartialEffect::SomeKeys, error))
             }
             Some(error) => Err(error),
             None => Ok(self.replies.into_iter().map(MergedReply::into_reply).collect()),

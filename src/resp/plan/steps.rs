@@ -71,14 +71,14 @@ pub(crate) struct MergeInfo {
     pub(crate) sources: ScriptSources,
     pub(crate) method: Method,
     /// Whether the work uses `WATCH` or `ONCE`. It then cannot share a trial run at the gateway, which copies only keys.
-    pub(crate) is_guarded: bool,
+    pub(crate) has_watch_or_once: bool,
     pub(crate) primary_slot: Option<Slot>,
     pub(crate) is_pipelined: bool,
 }
 
 impl Steps<'_> {
     /// Adds a reply's size to `collected`. Fails if the total is large and the memory budget is exhausted.
-    pub(crate) fn account_reply(&self, reply: SharedBytes, collected: &mut usize) -> CallResult {
+    pub(crate) fn charge_reply(&self, reply: SharedBytes, collected: &mut usize) -> CallResult {
         *collected += reply.len();
         if self.free_budget == 0 && *collected > OVER_BUDGET_BYTES_MAX {
             Err(Refusal::OverBudget.into())
@@ -137,7 +137,7 @@ impl Steps<'_> {
     pub(crate) fn first_served_slot(&self, from: u16) -> Option<Slot> {
         let view = self.view;
         let is_served = |slot: &Slot| {
-            self.redis_mode.proxies() || view.primary(view.group_of(*slot)) == Some(view.node)
+            self.redis_mode.proxies() || view.master_of(view.group_of(*slot)) == Some(view.node)
         };
         (from..).map_while(Slot::new).find(is_served)
     }

@@ -64,11 +64,11 @@ const CONTEXT_CASES: [ContextCase; 9] = [
 fn each_kind_of_work_has_its_route() {
     let names = CONTEXT_CASES.map(|(name, ..)| name).join(" | ");
     let mut table = format!("| Work | {names} |\n{}|\n", "|---".repeat(CONTEXT_CASES.len() + 1));
-    for &(remark, line, traits) in COMMAND_CASES {
+    for &(label, line, traits) in COMMAND_CASES {
         let work = parse_work(line, traits);
         let cells =
             CONTEXT_CASES.map(|column| describe_plan(plan_in_context(column, work.summary())));
-        writeln!(table, "| `{line}`{remark} | {} |", cells.join(" | ")).expect("a string");
+        writeln!(table, "| `{line}`{label} | {} |", cells.join(" | ")).expect("a string");
     }
     table.push_str(
         "\n`a` and `d` are keys of one group, and `b` is of another. A route with `!` is exclusive: alone in its burst.\n",
@@ -108,7 +108,7 @@ fn parse_work(line: &str, traits: Traits) -> Work {
     let traits =
         traits | Traits::from_command(command, args) | Traits::from_slots(command, args, &slots);
     slots.extend(slots.is_empty().then(Slot::default));
-    Work::single(Rope::default(), slots, traits)
+    Work::from_call(Rope::default(), slots, traits)
 }
 
 fn plan_in_context((_, groups, change): ContextCase, work: Summary<'_>) -> Plan {
@@ -141,7 +141,7 @@ fn describe_plan(plan: Plan) -> String {
         Route::Local => "local",
         Route::OneGroup(CallKind::Plain) => "plain call",
         Route::OneGroup(CallKind::MultiSlot { .. }) => "call across",
-        Route::OneGroup(CallKind::Tentative { .. }) => "tentative call",
+        Route::OneGroup(CallKind::Optimistic { .. }) => "tentative call",
         Route::LockedBatch => "locked batch",
         Route::ValidatedRead(ReadValidation::KeysUnchanged) => "stamped read",
         Route::ValidatedRead(ReadValidation::KeySetUnchanged) => "census",

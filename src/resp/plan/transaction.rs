@@ -23,9 +23,9 @@ use std::rc::Rc;
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Flags, Id};
 
-use super::outline::Traits;
 use super::route::Plan;
 use super::sources::ScriptSource;
+use super::summary::Traits;
 use super::watch::{WatchedKey, Watchlist};
 use super::work::Work;
 use crate::protocol::{Args, Failure, Rope};
@@ -78,7 +78,7 @@ impl Transaction {
     /// The arguments of each queued command that has keys.
     pub(crate) fn calls(&self) -> impl Iterator<Item = Vec<&[u8]>> {
         let calls = &self.keyed_work.calls;
-        let arguments = move |call| calls.arguments(call).map(|place| calls.get(place)).collect();
+        let arguments = move |call| calls.arguments(call).map(|range| calls.get(range)).collect();
         calls.arguments(0..calls.len()).map(arguments)
     }
 
@@ -101,30 +101,31 @@ impl Transaction {
         self.keyed_work.sources.add(self.keyed_work.key_counts.len(), source);
     }
 
-    /// Queues a call made of `head` and `args`. `called` and `all` are the original command and its arguments.
+    /// Queues a call made of `head` and `args`. `command` and `all` are the original command and its arguments.
     pub(crate) fn add_call(
         &mut self,
-        called: &'static Command,
+        command: &'static Command,
         all: Args<'_>,
         head: &[u8],
         args: Args<'_>,
         slots: impl Iterator<Item = Slot>,
     ) {
-        self.command_ids.push(called.id);
+        self.command_ids.push(command.id);
         let before = self.keyed_work.slots.len();
         self.keyed_work.slots.extend(slots);
         self.keyed_work.key_counts.push(self.keyed_work.slots.len() - before);
-        self.keyed_work.traits |= Traits::from_slots(called, all, &self.keyed_work.slots[before..])
-            | Traits::ANY_KEYS.only_if(called.runs_script())
-            | Traits::from_command(called, all) & Traits::ANY_KEYS
-            | Traits::KEYSPACE.only_if(called.has(Flags::KEYSPACE));
+        self.keyed_work.traits |=
+            Traits::from_slots(command, all, &self.keyed_work.slots[before..])
+                | Traits::ANY_KEYS.only_if(command.runs_script())
+                | Traits::from_command(command, all) & Traits::ANY_KEYS
+                | Traits::KEYSPACE.only_if(command.has(Flags::KEYSPACE));
         self.keyed_work.calls.push_length(head.len() + args.size());
         self.keyed_work.calls.tail().extend_from_slice(head);
         args.append_to(&mut self.keyed_work.calls);
         self.long_command_bytes += if args.is_long() { args.size() } else { 0 };
     }
 
-    /// Finalizes the queued commands for `EXEC`; safe to repeat if `EXEC` waits. Without keys they go to `any_slot`.
+    /// Finalizes the queued commands for `EXEC`; idempotent. A transaction without keys is sent to `any_slot`.
     pub(crate) fn prepare_exec(&mut self, watched: &[WatchedKey], any_slot: impl FnOnce() -> Slot) {
         self.detach_keyspace_reads();
         let work = &mut self.keyed_work;
@@ -147,7 +148,7 @@ impl Transaction {
         {
             (self.keyed_work, self.command_ids) = Default::default();
             self.keyless_commands.extend(self.keyspace_reads.drain(..));
-            self.keyless_commands.make_contiguous().sort_by_key(|(place, _)| *place);
+            self.keyless_commands.make_contiguous().sort_by_key(|(position, _)| *position);
         }
     }
 

@@ -42,7 +42,7 @@ impl Watchlist {
         key.len() + KEY_OVERHEAD
     }
 
-    pub(crate) fn has(&self, database: u8, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, database: u8, key: &[u8]) -> bool {
         self.index.contains(&(database, key.to_vec()))
     }
 

@@ -6,8 +6,8 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{Rules, Slot, WallTime};
 use sunstar_txn::coordinator::Method;
 
-use super::outline::{Summary, Traits, is_one_slot};
 use super::sources::{ScriptSource, ScriptSources};
+use super::summary::{Summary, Traits, is_one_slot};
 use super::watch::{WatchedKey, exec_call};
 use crate::protocol::{MemoryCharge, Rope};
 
@@ -32,7 +32,7 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    pub(crate) fn single(call: Rope, slots: Vec<Slot>, traits: Traits) -> Self {
+    pub(crate) fn from_call(call: Rope, slots: Vec<Slot>, traits: Traits) -> Self {
         Self { calls: call, key_counts: vec![slots.len()], slots, traits, ..Self::default() }
     }
 

@@ -54,7 +54,7 @@ impl<'a> Args<'a> {
 
     /// The size in bytes of the arguments in a call.
     pub(crate) fn size(self) -> usize {
-        self.ranges.iter().map(|place| size_of::<u32>() + place.len()).sum()
+        self.ranges.iter().map(|range| size_of::<u32>() + range.len()).sum()
     }
 
     /// The argument at `position`, the name being 0.
@@ -78,7 +78,7 @@ impl<'a> Args<'a> {
     }
 
     pub(crate) fn iter_from(self, position: usize) -> impl Iterator<Item = &'a [u8]> + Clone {
-        self.ranges.iter().skip(position).map(move |place| &self.bytes[place.clone()])
+        self.ranges.iter().skip(position).map(move |range| &self.bytes[range.clone()])
     }
 
     /// Appends all arguments to a call. A long command's buffer is shared, not copied.

@@ -16,7 +16,7 @@ pub(crate) struct MemoryBudget {
     /// The bytes that the other cores held when the driver last looked.
     pub(crate) used_by_other_cores: usize,
     /// Whether `can_fit` has returned false since this flag was last cleared.
-    pub(crate) has_refused: Cell<bool>,
+    pub(crate) was_exhausted: Cell<bool>,
 }
 
 /// Bytes that count against the budget until this value is dropped.
@@ -29,7 +29,7 @@ pub(crate) struct MemoryCharge {
 impl MemoryBudget {
     pub(crate) fn new(memory: u64) -> Self {
         let limit = usize::try_from((memory / 2).max(BUDGET_MIN)).unwrap_or(usize::MAX);
-        Self { used: Rc::default(), limit, used_by_other_cores: 0, has_refused: Cell::new(false) }
+        Self { used: Rc::default(), limit, used_by_other_cores: 0, was_exhausted: Cell::new(false) }
     }
 
     pub(crate) fn used(&self) -> usize {
@@ -43,7 +43,7 @@ impl MemoryBudget {
     /// Whether `bytes` more fit the budget. If not, idle clients that hold some of it are closed soon.
     pub(crate) fn can_fit(&self, bytes: usize) -> bool {
         let fits = bytes <= self.available_bytes();
-        self.has_refused.set(self.has_refused.get() || !fits);
+        self.was_exhausted.set(self.was_exhausted.get() || !fits);
         fits
     }
 

@@ -52,7 +52,7 @@ pub(crate) enum Refusal {
     LockTimeout,
     /// The transaction was retried too often, because each attempt discovered more slots that it needs.
     TooManyRounds,
-    /// A shared transaction has failed, perhaps through another member's fault. The gateway tries each member by itself.
+    /// A commit shared by several transactions has failed, perhaps due to another one. The gateway retries each alone.
     BatchFailed,
     /// The step was only a timer, and sent no call.
     TimerOnly,
@@ -70,12 +70,12 @@ pub(crate) enum Uncertainty {
     Unanswered,
     UnreadableReply,
     /// A split command has run in some slots, and has failed in another with the given cause.
-    Partial(Executed, Box<Failure>),
+    Partial(PartialEffect, Box<Failure>),
 }
 
 /// How much of a split command was executed before it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Executed {
+pub(crate) enum PartialEffect {
     SomeKeys,
     SomeFlushed,
     SwappedBelowSlot(Slot),
@@ -111,7 +111,7 @@ impl Failure {
         Self::Redis(code, text)
     }
 
-    pub(crate) fn partly_executed(extent: Executed, cause: Self) -> Self {
+    pub(crate) fn partly_executed(extent: PartialEffect, cause: Self) -> Self {
         Self::Unknown(Uncertainty::Partial(extent, Box::new(cause)))
     }
 
@@ -183,13 +183,13 @@ impl Display for Failure {
             Self::Unknown(Uncertainty::UnreadableReply) => f.write_str(
                 "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
             ),
-            Self::Unknown(Uncertainty::Partial(Executed::SomeKeys, cause)) => {
+            Self::Unknown(Uncertainty::Partial(PartialEffect::SomeKeys, cause)) => {
                 write!(f, "UNCERTAIN carried out for some of the keys only: {cause}")
             }
-            Self::Unknown(Uncertainty::Partial(Executed::SomeFlushed, cause)) => {
+            Self::Unknown(Uncertainty::Partial(PartialEffect::SomeFlushed, cause)) => {
                 write!(f, "UNCERTAIN some keys were removed, others not: {cause}")
             }
-            Self::Unknown(Uncertainty::Partial(Executed::SwappedBelowSlot(slot), cause)) => {
+            Self::Unknown(Uncertainty::Partial(PartialEffect::SwappedBelowSlot(slot), cause)) => {
                 write!(f, "UNCERTAIN swapped below slot {slot}, then: {cause}")
             }
         }
@@ -264,8 +264,9 @@ mod tests {
         let refusals = [OverBudget, OvertakenInPipeline, QueueTimeout, LockTimeout, TooManyRounds]
             .into_iter()
             .chain([BatchFailed, TimerOnly, NoScript, NoRegistry, NoTxnSupport, TooLargeToCommit]);
-        let in_part = Failure::partly_executed(Executed::SomeKeys, Failure::Rejected(TimedOut));
-        let others = [UNANSWERED_WRITE, BAD_REPLY, in_part, Failure::SlotElsewhere];
+        let partial =
+            Failure::partly_executed(PartialEffect::SomeKeys, Failure::Rejected(TimedOut));
+        let others = [UNANSWERED_WRITE, BAD_REPLY, partial, Failure::SlotElsewhere];
         for failure in
             rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused)).chain(others)
         {

@@ -1,4 +1,4 @@
-//! The shapes that many replies have: a map's named fields, and lists.
+//! Helpers that write the common parts of replies: the named fields of a map, and lists.
 
 use sunstar_wire::resp::{Protocol, Writer};
 

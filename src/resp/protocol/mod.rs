@@ -9,7 +9,7 @@ pub(crate) mod keys;
 pub(crate) mod patterns;
 mod replies;
 mod rope;
-mod verdict;
+mod run_status;
 
 pub(crate) use args::{Args, ENVELOPE_BYTES_MAX, IN_PLACE_LIMITS, ONCE_INNER_INDEX};
 pub(crate) use budget::{MemoryBudget, MemoryCharge};
@@ -19,11 +19,11 @@ pub(crate) use errors::{
     unknown_command, wrong_arity,
 };
 pub(crate) use failure::{
-    BAD_REPLY, CallResult, ErrorClass, Executed, Failure, Refusal, UNANSWERED_WRITE,
+    BAD_REPLY, CallResult, ErrorClass, Failure, PartialEffect, Refusal, UNANSWERED_WRITE,
     reply_or_failure,
 };
 pub(crate) use fields::{WriteFields, encode_request};
 pub(crate) use keys::{CROSS_SLOT, KeyError, declared_keys};
 pub(crate) use replies::{split_exec_reply, write_encoded, write_failure};
 pub(crate) use rope::{Rope, SharedBytes};
-pub(crate) use verdict::{EarlyExit, Handled, Verdict};
+pub(crate) use run_status::{EarlyExit, Handled, Verdict};

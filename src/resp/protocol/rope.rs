@@ -141,12 +141,12 @@ impl Rope {
         self.pieces.into_iter().map(|(piece, _)| piece).collect()
     }
 
-    /// Calls `look` with the rope's bytes in one piece. Only for a short rope, because they may be copied.
-    pub(crate) fn with_flat<R>(&self, look: impl FnOnce(&[u8]) -> R) -> R {
+    /// Calls `visit` with the rope's bytes in one piece. Only for a short rope, because they may be copied.
+    pub(crate) fn with_bytes<R>(&self, visit: impl FnOnce(&[u8]) -> R) -> R {
         match &self.pieces[..] {
-            [] => look(&self.tail),
-            [(only, _)] if self.tail.is_empty() => look(only),
-            _ => look(&self.chunks().collect::<Vec<_>>().concat()),
+            [] => visit(&self.tail),
+            [(only, _)] if self.tail.is_empty() => visit(only),
+            _ => visit(&self.chunks().collect::<Vec<_>>().concat()),
         }
     }
 
@@ -216,11 +216,11 @@ mod tests {
             }
         }
         let mut copy = Rope::default();
-        for (place, word) in rope.arguments(0..rope.len()).zip(&words) {
-            assert_eq!(rope.get(place.clone()), word);
-            copy.append_range(&rope, place.start - 4..place.end);
+        for (range, word) in rope.arguments(0..rope.len()).zip(&words) {
+            assert_eq!(rope.get(range.clone()), word);
+            copy.append_range(&rope, range.start - 4..range.end);
         }
-        assert!(copy.with_flat(|bytes| bytes == call_of(&words)));
+        assert!(copy.with_bytes(|bytes| bytes == call_of(&words)));
     }
 
     #[test]

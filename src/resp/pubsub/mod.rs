@@ -1,22 +1,22 @@
 //! Pub/Sub for one core's clients.
 //!
 //! Subscriptions exist only in their core's gateway (`subscriptions`). A command that concerns others is submitted to
-//! the reactor's broker (`requests`), which has every gateway serve it (`serving`), this one included. Messages skip
-//! the cores that have no use for them (`listening`).
+//! the reactor's broker (`requests`), which has every gateway serve it (`fanout`), this one included. Messages skip
+//! the cores that have no use for them (`channel_filter`).
 
-mod announcing;
-mod arrivals;
-mod listening;
+mod channel_filter;
+mod fanout;
 mod notifications;
+mod reassembly;
 mod requests;
-mod serving;
+mod sentinel_events;
 mod state;
 mod subscriptions;
 mod waiter;
 
-pub(crate) use announcing::announce_to_subscribers;
+pub(crate) use fanout::BatchLimits;
 pub(crate) use notifications::{event_letters, format_event_classes, parse_event_classes};
-pub(crate) use serving::BatchLimits;
+pub(crate) use sentinel_events::announce_to_subscribers;
 pub(crate) use state::PubSub;
 pub(crate) use subscriptions::{UNSUBSCRIBE_NAMES, route_shard_channels};
 pub(crate) use waiter::ReplyFormat;

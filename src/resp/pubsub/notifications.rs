@@ -44,7 +44,7 @@ pub(super) fn is_other_node_event(view: &View, channel: &[u8], message: &[u8]) -
     } else {
         channel.starts_with(b"__keyevent@").then_some(message)
     };
-    key.is_some_and(|key| view.primary(view.group_of(Slot::of_key(key))) != Some(view.node))
+    key.is_some_and(|key| view.master_of(view.group_of(Slot::of_key(key))) != Some(view.node))
 }
 
 impl PubSub {
@@ -53,12 +53,12 @@ impl PubSub {
     pub(crate) fn set_notifications(
         &mut self,
         cx: &mut Context,
-        inquiries: &mut Broadcasts,
+        broadcasts: &mut Broadcasts,
         classes: u128,
     ) {
         let set_at = cx.wall_time().0.max(self.notifications.set_at.saturating_add(1));
         let to_all_nodes = cx.listeners.has_plain();
         let request = Request::Configure(Notifications { set_at, classes, to_all_nodes });
-        self.query_cluster_first(cx, inquiries, request.into());
+        self.query_cluster_first(cx, broadcasts, request.into());
     }
 }

@@ -1,11 +1,11 @@
 //! `PUBLISH`, `SPUBLISH` and `PUBSUB`: commands that the Pub/Sub broker forwards to other gateways.
 
-use sunstar_wire::pubsub::{Answer, Audience, BATCH_BYTES_MAX, Batch, ToBroker};
+use sunstar_wire::pubsub::{BATCH_BYTES_MAX, Batch, PubSubReply, Recipients, ToBroker};
 
 use super::state::PubSub;
 use super::waiter::{ReplyFormat, Waiter};
 use crate::connection::{
-    Connection, Deferred, HeldMessage, IN_FLIGHT_COMMANDS_MAX, SHORT_COMMAND_MAX,
+    Connection, DeferredReply, HeldMessage, IN_FLIGHT_COMMANDS_MAX, SHORT_COMMAND_MAX,
 };
 use crate::context::{Context, Output};
 use crate::node_wide::Broadcasts;
@@ -27,7 +27,7 @@ impl PubSub {
     pub(super) fn submit_to_broker(
         &mut self,
         cx: &mut Context,
-        audience: Audience,
+        recipients: Recipients,
         batch: Batch,
         waiter: Waiter,
     ) {
@@ -35,7 +35,7 @@ impl PubSub {
         self.last_ticket += 1;
         self.broker_requests.insert(self.last_ticket, (waiter, size));
         self.submitted_bytes += size;
-        cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.last_ticket, audience, batch)));
+        cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.last_ticket, recipients, batch)));
     }
 
     /// Whether this core has so many bytes in flight at the broker that further commands must wait.
@@ -45,12 +45,12 @@ impl PubSub {
 
     /// Whether a `PUBLISH` of this size may be deferred while later pipelined commands start. It may not if their
     /// keyspace events could overtake it, or if their replies could overtake it on the way to its own client.
-    pub(crate) fn may_defer(&self, state: &Connection, bytes: usize) -> bool {
-        let has_room =
+    pub(crate) fn may_defer_publish(&self, state: &Connection, bytes: usize) -> bool {
+        let has_capacity =
             state.batch.held_publishes.len() < IN_FLIGHT_COMMANDS_MAX && !self.is_congested();
         let has_events = self.notifications.has_class(b'K') || self.notifications.has_class(b'E');
         state.batch.in_flight > 0
-            && has_room
+            && has_capacity
             && bytes <= SHORT_COMMAND_MAX
             && !has_events
             && state.subscriber.is_none()
@@ -63,7 +63,7 @@ impl PubSub {
 
     /// Sends a batch to every gateway of the cluster, without waiting for responses.
     pub(crate) fn broadcast(&mut self, cx: &mut Context, batch: Batch) {
-        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Detached);
+        self.submit_to_broker(cx, Recipients::Cluster, batch, Waiter::NoClient);
     }
 
     /// Sends a batch to every gateway of the cluster, and delays the all-cores request that was just queued until they
@@ -71,11 +71,11 @@ impl PubSub {
     pub(crate) fn query_cluster_first(
         &mut self,
         cx: &mut Context,
-        inquiries: &mut Broadcasts,
+        broadcasts: &mut Broadcasts,
         batch: Batch,
     ) {
-        let inquiry = inquiries.unsent.pop_back().expect("the caller has asked");
-        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Broadcast(Box::new(inquiry)));
+        let inquiry = broadcasts.unsent.pop_back().expect("the caller has asked");
+        self.submit_to_broker(cx, Recipients::Cluster, batch, Waiter::Broadcast(Box::new(inquiry)));
     }
 
     /// Queries all gateways of the cluster, or only this node's for a cluster client, which sums up the nodes itself.
@@ -86,8 +86,9 @@ impl PubSub {
         batch: Batch,
         format: ReplyFormat,
     ) -> Verdict {
-        let audience = if state.mode().proxies() { Audience::Cluster } else { Audience::Node };
-        self.submit_command(cx, state, audience, batch, format)
+        let recipients =
+            if state.mode().proxies() { Recipients::Cluster } else { Recipients::Node };
+        self.submit_command(cx, state, recipients, batch, format)
     }
 
     /// Queries the gateways for data that the current command needs. It is executed again once they have responded.
@@ -97,9 +98,10 @@ impl PubSub {
         state: &mut Connection,
         batch: Batch,
     ) -> Verdict {
-        let audience = if state.mode().proxies() { Audience::Cluster } else { Audience::Node };
+        let recipients =
+            if state.mode().proxies() { Recipients::Cluster } else { Recipients::Node };
         let waiter = Waiter::Prefetch(state.begin_exclusive(cx.now));
-        self.submit_to_broker(cx, audience, batch, waiter);
+        self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::Wait
     }
 
@@ -107,7 +109,7 @@ impl PubSub {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        audience: Audience,
+        recipients: Recipients,
         batch: Batch,
         format: ReplyFormat,
     ) -> Verdict {
@@ -120,16 +122,16 @@ impl PubSub {
         }
         let format = if long_bytes > 0 { ReplyFormat::LongMessageCount } else { format };
         let waiter = Waiter::Command(state.begin_exclusive(cx.now), format);
-        self.submit_to_broker(cx, audience, batch, waiter);
+        self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::InFlight
     }
 
     pub(crate) fn complete_request(
         &mut self,
         cx: &mut Context,
-        inquiries: &mut Broadcasts,
+        broadcasts: &mut Broadcasts,
         ticket: u64,
-        answers: Option<&[Answer]>,
+        answers: Option<&[PubSubReply]>,
     ) {
         let (waiter, size) = self.broker_requests.remove(&ticket).expect("an outcome comes once");
         if self.is_congested() {
@@ -146,19 +148,19 @@ impl PubSub {
                     None => writer.error(VERSION_TOO_OLD),
                 });
             }
-            Waiter::Broadcast(mut inquiry) => {
-                inquiry.merged = answers.and_then(<[Answer]>::first).cloned();
-                inquiries.unsent.push_back(*inquiry);
+            Waiter::Broadcast(mut broadcast) => {
+                broadcast.merged = answers.and_then(<[PubSubReply]>::first).cloned();
+                broadcasts.unsent.push_back(*broadcast);
             }
-            Waiter::Prefetch(Deferred { connection, position, .. }) => {
+            Waiter::Prefetch(DeferredReply { connection, position, .. }) => {
                 let Some(state) = cx.connections.get_mut(connection) else { return };
-                let answer = answers.and_then(<[Answer]>::first).cloned().unwrap_or_default();
+                let answer = answers.and_then(<[PubSubReply]>::first).cloned().unwrap_or_default();
                 state.prefetch.get_or_insert_default().query_response = Some(answer);
                 state.complete(position, true, |_| {});
                 cx.resume_connection(connection);
             }
             Waiter::Subscription(confirmation) => self.confirm_subscriptions(cx, &confirmation),
-            Waiter::Detached => {}
+            Waiter::NoClient => {}
         }
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct PubSub {
     /// The requests in flight at the broker, by ticket, each with its size.
     pub(super) broker_requests: BTreeMap<u64, (Waiter, usize)>,
     pub(super) submitted_bytes: usize,
-    pub(super) incomplete: BTreeMap<BatchId, PartialMessage>,
+    pub(super) partial_messages: BTreeMap<BatchId, PartialMessage>,
     pub(super) last_ticket: u64,
     pub(crate) notifications: Notifications,
     pub(super) subscription_filter: Box<SubscriptionFilter>,

@@ -2,7 +2,7 @@
 
 use sunstar_base::{Slot, Time};
 use sunstar_commands::{Command, Id};
-use sunstar_wire::pubsub::{Audience, Kind};
+use sunstar_wire::pubsub::{Kind, Recipients};
 use sunstar_wire::resp::Writer;
 
 use super::state::PubSub;
@@ -81,9 +81,9 @@ pub(crate) fn route_shard_channels<'a>(
     cx: &mut Context,
     state: &mut Connection,
     channels: impl Iterator<Item = &'a [u8]>,
-) -> Result<Audience, Verdict> {
+) -> Result<Recipients, Verdict> {
     if state.mode().proxies() {
-        return Ok(Audience::Cluster);
+        return Ok(Recipients::Cluster);
     }
     let mut slots = channels.map(Slot::of_key);
     let slot = slots.next().expect("the arity demands a channel");
@@ -91,8 +91,8 @@ pub(crate) fn route_shard_channels<'a>(
         KeyError::CrossSlot.text()
     } else if has_local_replica(cx, slot) {
         // Plain clients subscribe on any node, also outside the group.
-        let group = Audience::Group(cx.view.group_of(slot));
-        return Ok(if cx.listeners.has_plain() { Audience::Cluster } else { group });
+        let group = Recipients::Group(cx.view.group_of(slot));
+        return Ok(if cx.listeners.has_plain() { Recipients::Cluster } else { group });
     } else if let Some((host, port)) = cx.view.redirect_address(slot, state.client.listener.index) {
         format!("MOVED {slot} {host}:{port}").into()
     } else {
@@ -108,15 +108,15 @@ fn has_local_replica(cx: &Context, slot: Slot) -> bool {
 impl Connection {
     /// The error for a command that a RESP2 subscriber may not send; `None` if it may.
     #[cold]
-    pub(crate) fn subscriber_error(&self, called: &'static Command) -> Option<String> {
+    pub(crate) fn subscriber_error(&self, command: &'static Command) -> Option<String> {
         let is_allowed = matches!(
-            called.id,
+            command.id,
             Id::SUBSCRIBE | Id::PSUBSCRIBE | Id::SSUBSCRIBE | Id::PING | Id::QUIT | Id::RESET
-        ) || called.unsubscribes();
+        ) || command.unsubscribes();
         (!self.multi.is_in_exec && !is_allowed).then(|| {
             format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
-                 are allowed in this context", called.name
+                 are allowed in this context", command.name
             )
         })
     }

@@ -1,9 +1,9 @@
 //! The waiters for the broker's responses, and how those responses become replies.
 
-use sunstar_wire::pubsub::{Answer, ChannelFilter};
+use sunstar_wire::pubsub::{ChannelFilter, PubSubReply};
 use sunstar_wire::resp::Writer;
 
-use crate::connection::Deferred;
+use crate::connection::DeferredReply;
 use crate::node_wide::Broadcast;
 use crate::protocol::WriteFields;
 
@@ -16,18 +16,18 @@ const TOO_MANY_CLIENTS: &str =
 /// The party that waits for the broker's response.
 #[derive(Debug)]
 pub(crate) enum Waiter {
-    Command(Deferred, ReplyFormat),
+    Command(DeferredReply, ReplyFormat),
     Broadcast(Box<Broadcast>),
     /// A command that is executed again, and then finds the answer in its `Prefetch`.
-    Prefetch(Deferred),
+    Prefetch(DeferredReply),
     Subscription(Box<SubscribeAck>),
-    Detached,
+    NoClient,
 }
 
 /// The replies to a `SUBSCRIBE`, held until all brokers of the node have received the filter `awaited_filter`.
 #[derive(Debug)]
 pub(crate) struct SubscribeAck {
-    pub(super) reply: Deferred,
+    pub(super) reply: DeferredReply,
     pub(super) replies: Vec<u8>,
     pub(super) awaited_filter: ChannelFilter,
 }
@@ -46,17 +46,17 @@ pub(crate) enum ReplyFormat {
 }
 
 impl ReplyFormat {
-    pub(crate) fn write(&self, answers: &[Answer], writer: &mut Writer<'_>) {
+    pub(crate) fn write(&self, answers: &[PubSubReply], writer: &mut Writer<'_>) {
         match self {
             Self::SubscriberCounts(channels) => {
                 writer.array(2 * channels.len());
                 for (channel, answer) in channels.iter().zip(answers) {
                     writer.bulk(channel);
-                    writer.integer(answer.count.into());
+                    writer.integer(answer.match_count.into());
                 }
             }
-            Self::Count | Self::LongMessageCount => writer.integer(answers[0].count.into()),
-            Self::ClientKill if answers[0].count == 0 => writer.error("ERR No such client"),
+            Self::Count | Self::LongMessageCount => writer.integer(answers[0].match_count.into()),
+            Self::ClientKill if answers[0].match_count == 0 => writer.error("ERR No such client"),
             Self::ClientKill => writer.ok(),
             Self::ClientList if answers[0].is_partial => writer.error(TOO_MANY_CLIENTS),
             Self::ClientList => {

@@ -3,10 +3,10 @@
 use sunstar_commands::Command;
 
 use super::atomic::AtomicJob;
-use super::divided::MultiSlotJob;
+use super::multi_slot::MultiSlotJob;
 use super::state::Router;
 use crate::blocking::submit_blocking;
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::context::Context;
 use crate::plan::{
     CallKind, Plan, PlanContext, ReadValidation, Route, Summary, Traits, WaitSite, Work, plan_work,
@@ -103,8 +103,8 @@ impl Router {
         work: Work,
     ) -> Verdict {
         match self.admit(cx, state, command, work.summary()) {
-            Ok(plan) => self.begin_work(cx, state, command, Shape::Raw, plan, work),
-            Err(verdict) => verdict,
+            Ok(plan) => self.begin_work(cx, state, command, ReplyShape::Raw, plan, work),
+            Err(status) => status,
         }
     }
 
@@ -117,7 +117,7 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        shape: Shape,
+        shape: ReplyShape,
         plan: Plan,
         work: Work,
     ) -> Verdict {
@@ -136,18 +136,18 @@ impl Router {
                 let job = MultiSlotJob::begin(shared.clone(), plan, shape, work, &mut steps);
                 self.send_requests(cx, state, command, plan.effective_access(), job, steps.requests)
             }
-            Route::OneGroup(CallKind::Tentative { .. })
+            Route::OneGroup(CallKind::Optimistic { .. })
             | Route::ValidatedRead(ReadValidation::KeysUnchanged)
             | Route::Commit => {
                 let mut steps = cx.new_steps(state.mode(), 0);
                 let job = AtomicJob::begin(shared.clone(), plan, shape, work, &mut steps);
                 let requests = steps.requests;
-                let verdict =
+                let status =
                     self.send_requests(cx, state, command, plan.effective_access(), job, requests);
                 if plan.is_pipelined() {
                     state.batch.mark_shared_commit(plan.sharing);
                 }
-                verdict
+                status
             }
             Route::Wait(WaitSite::OneGroup { may_split }) => {
                 submit_blocking(cx, state, command, slot, may_split, &work.to_call())

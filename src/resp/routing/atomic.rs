@@ -1,7 +1,7 @@
 //! Atomic execution of a command or transaction on any keys. It begins on its planned route, and falls back to a commit.
 //!
 //! ```text
-//! tentative call ── a key is elsewhere ───────────┐
+//! optimistic call ─ a key is elsewhere ───────────┐
 //! stamped read ──── the keys change every time ───┼─▶ a shared commit ── it fails ─▶ a commit of its own
 //! commit ─────────────────────────────────────────┘
 //! ```
@@ -14,10 +14,10 @@ use sunstar_client::Rejection;
 use sunstar_txn::coordinator::Method;
 use sunstar_txn::{Answer, ReadKeys, Step as Kind, TRACK_READS_PREFIX};
 
-use super::commit::{Commit, CommitClients, CommitRequest, Coordination};
+use super::commit::{CommitClients, CommitDriver, CommitRequest, Coordination};
 use super::stamped_read::{ReadOutcome, StampedRead};
 use super::state::MultiStep;
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::plan::{
     CALL_OVERHEAD_MAX, CallKind, ExecReply, MergeInfo, Plan, Route, Sharing, Step, Steps, Traits,
     Work, hash_prefix_of, is_one_slot,
@@ -29,7 +29,7 @@ use crate::protocol::{BAD_REPLY, CallResult, Failure, Refusal, Rope, UNANSWERED_
 pub(super) struct AtomicJob {
     shared: Rc<Coordination>,
     plan: Plan,
-    reply_shape: Shape,
+    reply_shape: ReplyShape,
     work: Work,
     phase: Phase,
     /// The work's outcome, from when it is known until it becomes the reply.
@@ -42,23 +42,23 @@ pub(super) struct AtomicJob {
 
 #[derive(Debug)]
 enum Phase {
-    Tentative,
+    Optimistic,
     Reading(Box<StampedRead>),
     SharedCommit,
-    Committing(Box<Commit>),
+    Committing(Box<CommitDriver>),
 }
 
 impl AtomicJob {
     pub(super) fn begin(
         shared: Rc<Coordination>,
         plan: Plan,
-        shape: Shape,
+        shape: ReplyShape,
         work: Work,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut atomic = Self::already_sent(shared, plan, shape, work);
+        let mut atomic = Self::from_sent_call(shared, plan, shape, work);
         match plan.route {
-            Route::OneGroup(_) => atomic.send_tentative(steps),
+            Route::OneGroup(_) => atomic.send_optimistic(steps),
             Route::ValidatedRead(_) if let Some(read) = StampedRead::begin(&atomic.work, steps) => {
                 atomic.phase = Phase::Reading(Box::new(read));
             }
@@ -68,13 +68,13 @@ impl AtomicJob {
     }
 
     /// Creates a job whose optimistic single-group call is already in flight.
-    pub(super) const fn already_sent(
+    pub(super) const fn from_sent_call(
         shared: Rc<Coordination>,
         plan: Plan,
-        reply_shape: Shape,
+        reply_shape: ReplyShape,
         work: Work,
     ) -> Self {
-        let (phase, was_misrouted) = (Phase::Tentative, false);
+        let (phase, was_misrouted) = (Phase::Optimistic, false);
         Self { shared, plan, reply_shape, work, phase, outcome: None, reply: None, was_misrouted }
     }
 
@@ -88,19 +88,19 @@ impl AtomicJob {
         call_of(self.plan.reports_reads.then_some(TRACK_READS_PREFIX))
     }
 
-    fn send_tentative(&self, steps: &mut Steps<'_>) {
+    fn send_optimistic(&self, steps: &mut Steps<'_>) {
         let work = &self.work;
         // A call that is sent in chunks cannot be resent with its script sources, so it includes them at once.
         let is_staged = work.size() + CALL_OVERHEAD_MAX > steps.call_bytes_max;
-        let lent = if is_staged { Vec::new() } else { work.sources.distinct() };
+        let by_hash = if is_staged { Vec::new() } else { work.sources.distinct() };
         let sources =
-            if lent.is_empty() { work.sources.call_prefix() } else { hash_prefix_of(&lent) };
+            if by_hash.is_empty() { work.sources.call_prefix() } else { hash_prefix_of(&by_hash) };
         let mut head = [sources, Kind::Local.head(), self.call_prefix()].concat();
         let is_across = work.has_trait(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
         let step = Step { slot: work.slots[0], tag: 0 };
         steps.send(step, work.call_with_prefix(head), work.is_read());
-        steps.last_request().expect("sent just now").sources = lent;
+        steps.last_request().expect("sent just now").sources = by_hash;
     }
 
     fn commit(&mut self, sharing: Sharing, steps: &mut Steps<'_>) {
@@ -110,28 +110,28 @@ impl AtomicJob {
         let primary_slot = work.primary_slot;
         if sharing != Sharing::Never {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
-            let is_guarded = primary_slot.is_some() || !work.watched_keys.is_empty();
+            let has_watch_or_once = primary_slot.is_some() || !work.watched_keys.is_empty();
             let is_pipelined = self.plan.is_pipelined();
             let merge =
-                MergeInfo { slots, sources, method, is_guarded, primary_slot, is_pipelined };
+                MergeInfo { slots, sources, method, has_watch_or_once, primary_slot, is_pipelined };
             steps.queue_mergeable(call, merge);
             self.phase = Phase::SharedCommit;
             return;
         }
         work.calls = Rope::default();
         // A command on the whole keyspace needs a primary slot, because slot ranges are prepared only through the primary.
-        let is_wide = work.has_trait(Traits::KEYSPACE);
+        let is_keyspace = work.has_trait(Traits::KEYSPACE);
         let primary_slot =
-            primary_slot.or(is_wide.then(|| self.shared.most_contested_slot(&work.slots)));
+            primary_slot.or(is_keyspace.then(|| self.shared.most_contested_slot(&work.slots)));
         let call = (work.sources.call_prefix(), call);
         let clients =
             work.waiting_since.map_or(CommitClients::OneClient, CommitClients::WokenClient);
         let request = CommitRequest { call, slots: &work.slots, primary_slot, method, clients };
-        let commit = Commit::begin(self.shared.clone(), request, steps);
+        let commit = CommitDriver::begin(self.shared.clone(), request, steps);
         self.phase = Phase::Committing(Box::new(commit));
     }
 
-    fn handle_tentative(
+    fn handle_optimistic(
         &mut self,
         outcome: CallResult,
         steps: &mut Steps<'_>,
@@ -149,7 +149,7 @@ impl AtomicJob {
         // Only a write can be overtaken here, because no write is ever in flight together with a read of undeclared slots.
         let is_in_order = self.work.is_read()
             || self.plan.is_exclusive
-            || self.plan.route == Route::OneGroup(CallKind::Tentative { blocks_pipeline: true });
+            || self.plan.route == Route::OneGroup(CallKind::Optimistic { blocks_pipeline: true });
         if !is_in_order && !steps.make_exclusive() {
             return Some(Err(Refusal::OvertakenInPipeline.into()));
         }
@@ -157,8 +157,8 @@ impl AtomicJob {
         None
     }
 
-    fn end_read(&mut self, ending: ReadOutcome, steps: &mut Steps<'_>) -> Option<CallResult> {
-        match ending {
+    fn end_read(&mut self, result: ReadOutcome, steps: &mut Steps<'_>) -> Option<CallResult> {
+        match result {
             ReadOutcome::NeedsCommit => self.commit(self.plan.sharing, steps),
             ReadOutcome::Replied(Err(failure)) => return Some(Err(failure)),
             ReadOutcome::Replied(Ok(reply)) => {
@@ -166,7 +166,7 @@ impl AtomicJob {
                 // A blocking command inspects its attempt's outcome, so copy that short reply. Other replies may be too
                 // long to copy.
                 if self.work.has_trait(Traits::TRY) {
-                    return Some(Ok(reply.with_flat(<[u8]>::to_vec).into()));
+                    return Some(Ok(reply.with_bytes(<[u8]>::to_vec).into()));
                 }
                 self.reply = Some(ExecReply::Reply(reply));
             }
@@ -197,10 +197,10 @@ impl MultiStep for AtomicJob {
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         let outcome = match &mut self.phase {
-            Phase::Tentative => self.handle_tentative(outcome, steps),
+            Phase::Optimistic => self.handle_optimistic(outcome, steps),
             Phase::Reading(read) => {
-                let ending = read.advance(&self.work, step, outcome, steps);
-                ending.and_then(|ending| self.end_read(ending, steps))
+                let result = read.advance(&self.work, step, outcome, steps);
+                result.and_then(|result| self.end_read(result, steps))
             }
             Phase::SharedCommit
                 if matches!(outcome, Err(Failure::Refused(Refusal::BatchFailed))) =>

@@ -1,12 +1,12 @@
 //! Makes `KEYS` and `DBSIZE` see a point-in-time set of keys, although they take many steps.
 //!
 //! ```text
-//! stamp all slots ─▶ the `survey` ─▶ stamp them again ─┬─ no key added or removed ─▶ the survey's reply
+//! stamp all slots ─▶ run the scan ─▶ stamp them again ─┬─ no key added or removed ─▶ the scan's reply
 //!                                                      └─ otherwise ─▶ the command again, as `atomic` work
 //! ```
 //!
-//! Atomic work has limits, and across groups it needs memory and disks. Where it is refused for these, the survey's
-//! reply is used. It still has every key that existed throughout the scan.
+//! The atomic retry has limits, and across groups it needs memory and disk space. If it is refused for these, the
+//! scan's reply is used. It still has every key that existed throughout the scan.
 
 use std::rc::Rc;
 
@@ -19,10 +19,10 @@ use sunstar_wire::resp::{Reader, Token};
 
 use super::atomic::AtomicJob;
 use super::commit::Coordination;
+use super::lock_aware_scan::LockAwareScan;
 use super::read_ahead::{ReadAhead, ReadAheadWindow};
 use super::state::MultiStep;
-use super::survey::LockAwareScan;
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::plan::{ExecReply, Plan, Step, Steps, Work};
 use crate::protocol::{BAD_REPLY, CallResult, Failure};
 
@@ -31,7 +31,7 @@ const ATOMIC_RETRY_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct ConsistentScan<J> {
-    shared: Rc<Coordination>,
+    coordination: Rc<Coordination>,
     scan: LockAwareScan<J>,
     /// The command as atomic work, for a retry. `None` once the retry has begun, or if a group is too old for one.
     fallback: Option<(Plan, Work)>,
@@ -56,7 +56,7 @@ impl<J: MultiStep> ConsistentScan<J> {
     /// because the scan takes a single step unless a slot is locked. If it takes more, the stamps differ and the
     /// command is retried.
     pub(super) fn begin(
-        shared: Rc<Coordination>,
+        coordination: Rc<Coordination>,
         scan: LockAwareScan<J>,
         repeat: (Plan, Work),
         is_one_step: bool,
@@ -68,7 +68,7 @@ impl<J: MultiStep> ConsistentScan<J> {
         } else {
             Phase::StampingBefore(VersionStampSum::begin(steps))
         };
-        Self { shared, scan, fallback: Some(repeat), phase, stamp_sum: None, bytes: 0 }
+        Self { coordination, scan, fallback: Some(repeat), phase, stamp_sum: None, bytes: 0 }
     }
 
     /// Starts the next phase once the version stamps of all slots are read. `sum` is as in [`VersionStampSum`].
@@ -78,7 +78,8 @@ impl<J: MultiStep> ConsistentScan<J> {
             (self.stamp_sum, self.phase) = (sum, Phase::Scanning);
             self.scan.send(steps);
         } else if let Some((plan, work)) = self.fallback.take().filter(|_| sum != self.stamp_sum) {
-            let atomic = AtomicJob::begin(self.shared.clone(), plan, Shape::Raw, work, steps);
+            let atomic =
+                AtomicJob::begin(self.coordination.clone(), plan, ReplyShape::Raw, work, steps);
             self.phase = Phase::Retrying(Box::new(atomic));
         }
     }

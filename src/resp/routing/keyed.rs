@@ -8,7 +8,7 @@ use sunstar_commands::{Command, Flags};
 
 use super::state::Router;
 use super::waiting::BlockingCommand;
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::context::{Context, build_call, write_call_prefix};
 use crate::plan::{CallKind, Plan, Route, Summary, Traits, WaitSite, Work};
 use crate::protocol::{Args, KeyError, Verdict, keys};
@@ -24,7 +24,7 @@ struct RoutingKey<'a> {
 }
 
 impl Router {
-    /// Plans a command on keys, and begins it unless it must wait or is redirected. `called` may be a subcommand.
+    /// Plans a command on keys, and begins it unless it must wait or is redirected. It may be a subcommand.
     pub(crate) fn run_keyed(
         &mut self,
         cx: &mut Context,
@@ -42,7 +42,7 @@ impl Router {
                 (args.at(0), Slot::of_key(args.at(0)))
             }
             Err(KeyError::CrossSlot) => return self.run_buffered(cx, state, called, args, None),
-            Err(unfit) => return cx.reject(state, called, &unfit.text()),
+            Err(error) => return cx.reject(state, called, &error.text()),
         };
         let (mut size, mut is_untouched) = (args.size(), false);
         if called.is_read() {
@@ -53,7 +53,7 @@ impl Router {
         }
         let plan = match self.admit(cx, state, called, Summary { slots: &[slot], traits, size }) {
             Ok(plan) => plan,
-            Err(verdict) => return verdict,
+            Err(status) => return status,
         };
         let scope = state.mode().scope_of(called, state.modes.database);
         match plan.route {
@@ -72,23 +72,23 @@ impl Router {
     }
 
     /// Begins a subcommand such as `OBJECT ENCODING`, whose key follows both names. Statistics count it for its container.
-    pub(crate) fn keyed_subcommand(
+    pub(crate) fn run_keyed_subcommand(
         &self,
         cx: &mut Context,
         state: &mut Connection,
         args: Args<'_>,
     ) -> Verdict {
-        let (called, command) = (state.command(), state.command().container());
+        let (subcommand, command) = (state.command(), state.command().container());
         let (key, slot) = match keys::slot_of(std::iter::once(args.at(2))) {
             Ok(found) => found.expect("there is one"),
-            Err(unfit) => return cx.reject(state, command, &unfit.text()),
+            Err(error) => return cx.reject(state, command, &error.text()),
         };
-        let traits = Traits::from_command(called, args) | Traits::DIRECT | Traits::UNLOGGED;
+        let traits = Traits::from_command(subcommand, args) | Traits::DIRECT | Traits::UNLOGGED;
         let scope = Scope::of(state.modes.database);
         match self.admit(cx, state, command, Summary { slots: &[slot], traits, size: args.size() })
         {
             Ok(plan) => send_keyed(cx, state, command, args, plan, scope, RoutingKey { key, slot }),
-            Err(verdict) => verdict,
+            Err(status) => status,
         }
     }
 
@@ -98,23 +98,23 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        called: &'static Command,
+        command: &'static Command,
         args: Args<'_>,
         admitted: Option<Plan>,
     ) -> Verdict {
-        let slots: Vec<_> = keys::find(called, args).map(Slot::of_key).collect();
-        let traits = Traits::from_command(called, args)
-            | Traits::from_slots(called, args, &slots)
+        let slots: Vec<_> = keys::find(command, args).map(Slot::of_key).collect();
+        let traits = Traits::from_command(command, args)
+            | Traits::from_slots(command, args, &slots)
             | Traits::RESUMED.only_if(state.prefetch.is_some());
         let mut head = Vec::new();
-        write_call_prefix(Scope::of(state.modes.database), called, &mut head);
-        let work = Work::single(build_call(head, args.skip(1)), slots, traits);
-        match admitted.map_or_else(|| self.admit(cx, state, called, work.summary()), Ok) {
+        write_call_prefix(Scope::of(state.modes.database), command, &mut head);
+        let work = Work::from_call(build_call(head, args.skip(1)), slots, traits);
+        match admitted.map_or_else(|| self.admit(cx, state, command, work.summary()), Ok) {
             Ok(Plan { route: Route::Wait(WaitSite::Gateway), .. }) => {
-                self.advance_wait(cx, state, &BlockingCommand::parse(state, called, args))
+                self.advance_wait(cx, state, &BlockingCommand::parse(state, command, args))
             }
-            Ok(plan) => self.begin_work(cx, state, called, Shape::Raw, plan, work),
-            Err(verdict) => verdict,
+            Ok(plan) => self.begin_work(cx, state, command, ReplyShape::Raw, plan, work),
+            Err(status) => status,
         }
     }
 }
@@ -142,18 +142,18 @@ fn send_keyed(
 fn send_no_touch_read(
     cx: &mut Context,
     state: &mut Connection,
-    called: &'static Command,
+    command: &'static Command,
     args: Args<'_>,
     plan: Plan,
     slot: Slot,
     scope: Scope,
 ) -> Verdict {
     let mut head = Vec::new();
-    write_call_prefix(scope, called, &mut head);
-    // An exclusive plain call is sent in chunks, and so runs in the log, where the `NO-TOUCH` prefix is unknown.
+    write_call_prefix(scope, command, &mut head);
+    // An exclusive call is sent in chunks and runs through the log, which does not support the `NO-TOUCH` prefix.
     cx.calls.buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
     let ticket = cx.submit_buffer(slot, args.skip(1), plan.access.mode);
-    cx.begin_plain_call(state, called, plan, Shape::Raw, ticket)
+    cx.begin_plain_call(state, command, plan, ReplyShape::Raw, ticket)
 }
 
 /// Adds a keyed command to its connection's locked batch. The call's head is in `calls.buffer`.
@@ -161,14 +161,15 @@ fn send_no_touch_read(
 fn add_to_locked_batch(
     cx: &Context,
     state: &mut Connection,
-    called: &'static Command,
+    command: &'static Command,
     args: Args<'_>,
     plan: Plan,
     traits: Traits,
     RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
-    let has_one_key = keys::find(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
-    let pending = state.begin_call(called, plan.access, Shape::Raw, cx.now);
+    let has_one_key =
+        keys::find(command, args).nth(1).is_none() && !command.has(Flags::KEY_PATTERNS);
+    let pending = state.begin_call(command, plan.access, ReplyShape::Raw, cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
     state.enqueue(pending, may_log, slot, has_one_key.then_some(key), |calls| {
         calls.extend_from_slice(&cx.calls.buffer);

@@ -7,61 +7,62 @@ use sunstar_commands::{Flags, Id};
 
 use super::atomic::AtomicJob;
 use super::consistent_scan::ConsistentScan;
-use super::legacy::LegacyFlush;
+use super::legacy_flush::LegacyFlush;
+use super::lock_aware_scan::LockAwareScan;
 use super::state::{MultiStep, Router};
-use super::survey::LockAwareScan;
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::context::{Context, build_call};
 use crate::plan::{ReadValidation, Route, Steps, Traits, Work};
 use crate::protocol::{Args, Verdict};
 
 impl Router {
-    /// Starts the current keyspace command. `job` iterates over the slot ranges, and `ask` submits its first steps.
+    /// Starts the current keyspace command. `job` iterates over the slot ranges, and `start` submits its first steps.
     pub(crate) fn begin_keyspace(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         args: Args<'_>,
         job: impl MultiStep + 'static,
-        ask: impl FnOnce(&mut Steps<'_>),
+        start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         let (command, database) = (state.command(), state.modes.database);
         let traits = Traits::from_command(command, args) | Traits::KEYLESS;
         // All keyspace commands use slot 0 as their primary slot, so none of them locks another's primary.
         let call = build_call(keyspace_prefix(database), args);
-        let mut work = Work::single(call, vec![Slot::default()], traits);
+        let mut work = Work::from_call(call, vec![Slot::default()], traits);
         let plan = match self.admit(cx, state, command, work.summary()) {
             Ok(plan) => plan,
-            Err(verdict) => return verdict,
+            Err(status) => return status,
         };
-        let (reach, shared) = (plan.effective_access(), self.coordination.clone());
+        let (access, shared) = (plan.effective_access(), self.coordination.clone());
         let mut steps = cx.new_steps(state.mode(), database);
         match plan.route {
             Route::Split => {
-                ask(&mut steps);
-                self.send_requests(cx, state, command, reach, job, steps.requests)
+                start(&mut steps);
+                self.send_requests(cx, state, command, access, job, steps.requests)
             }
             Route::ValidatedRead(ReadValidation::WaitForLocks) => {
-                ask(&mut steps);
-                let survey = LockAwareScan::from_started_job(job, &mut steps);
-                self.send_requests(cx, state, command, reach, survey, steps.requests)
+                start(&mut steps);
+                let scan = LockAwareScan::from_started_job(job, &mut steps);
+                self.send_requests(cx, state, command, access, scan, steps.requests)
             }
             Route::ValidatedRead(_) => {
                 work.traits.remove(Traits::WALKS);
                 let repeat = (self.plan_work(cx, state, work.summary()), work);
-                let survey = LockAwareScan::new(job, cx.new_steps(state.mode(), database), ask);
+                let scan = LockAwareScan::new(job, cx.new_steps(state.mode(), database), start);
                 let is_one_step = command.id == Id::DBSIZE && cx.is_single_group;
-                let census = ConsistentScan::begin(shared, survey, repeat, is_one_step, &mut steps);
-                self.send_requests(cx, state, command, reach, census, steps.requests)
+                let validated =
+                    ConsistentScan::begin(shared, scan, repeat, is_one_step, &mut steps);
+                self.send_requests(cx, state, command, access, validated, steps.requests)
             }
             _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
                 let mut later = cx.new_steps(state.mode(), database);
-                ask(&mut later);
-                let atomic = AtomicJob::begin(shared, plan, Shape::Raw, work, &mut steps);
+                start(&mut later);
+                let atomic = AtomicJob::begin(shared, plan, ReplyShape::Raw, work, &mut steps);
                 let flush = LegacyFlush::new(atomic, job, later.requests);
-                self.send_requests(cx, state, command, reach, flush, steps.requests)
+                self.send_requests(cx, state, command, access, flush, steps.requests)
             }
-            _ => self.begin_work(cx, state, command, Shape::Raw, plan, work),
+            _ => self.begin_work(cx, state, command, ReplyShape::Raw, plan, work),
         }
     }
 }

@@ -3,34 +3,34 @@
 //! | Route | Files |
 //! |---|---|
 //! | all | `admission` asks the planner; `keyed`, `scripts` and `keyspace` bring it the commands; `multi_step` drives the calls |
-//! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `divided` for several slots |
+//! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `multi_slot` for several slots |
 //! | locked batch | `locked/` |
-//! | validated read | `stamped_read`, `consistent_scan`, `survey`, `read_ahead` |
-//! | commit | `commit/`, begun by `atomic` and `merging`; `resolver` finishes abandoned ones |
-//! | split | `divided` |
+//! | validated read | `stamped_read`, `consistent_scan`, `lock_aware_scan`, `read_ahead` |
+//! | commit | `commit/`, begun by `atomic` and `batch_commit`; `resolver` finishes abandoned ones |
+//! | split | `multi_slot` |
 //! | wait | `waiting/` at the gateway; `crate::blocking` in one group |
 //!
-//! The two files named `legacy` serve only clusters of version 4.
+//! The two files named `legacy_flush` serve only clusters of version 4.
 
 mod admission;
 mod atomic;
+mod batch_commit;
 mod commit;
 mod consistent_scan;
-mod divided;
 mod keyed;
 mod keyspace;
-mod legacy;
+mod legacy_flush;
+mod local_scripts;
+mod lock_aware_scan;
 mod locked;
-mod merging;
+mod multi_slot;
 mod multi_step;
 mod read_ahead;
 mod registry;
 mod resolver;
-mod script_places;
 mod scripts;
 mod stamped_read;
 mod state;
-mod survey;
 mod waiting;
 
 pub(crate) use keyspace::keyspace_prefix;

@@ -10,25 +10,25 @@ use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
 
 use super::state::{MultiStep, Router, RunningJob};
-use crate::connection::{Connection, Pending, PopReply, Shape};
+use crate::connection::{Connection, Pending, PopReply, ReplyShape};
 use crate::context::Context;
 use crate::plan::{Access, AccessMode, Request, Step, Steps};
 use crate::protocol::{CallResult, Failure, Refusal, Verdict};
 use crate::stats::Timing;
 
 impl Router {
-    /// Starts a multi-step command. `ask` submits its first steps.
+    /// Starts a multi-step command. `start` submits its first steps.
     pub(crate) fn begin_multi_step(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        way: AccessMode,
+        mode: AccessMode,
         job: impl MultiStep + 'static,
-        ask: impl FnOnce(&mut Steps<'_>),
+        start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         let mut steps = cx.new_steps(state.mode(), state.modes.database);
-        ask(&mut steps);
-        self.send_requests(cx, state, state.command().container(), way, job, steps.requests)
+        start(&mut steps);
+        self.send_requests(cx, state, state.command().container(), mode, job, steps.requests)
     }
 
     /// Begins a multi-step command whose first steps are `requests`.
@@ -37,20 +37,20 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        reach: impl Into<Access>,
+        access: impl Into<Access>,
         job: impl MultiStep + 'static,
         requests: Vec<Request>,
     ) -> Verdict {
-        let pending = state.begin_call(command, reach.into(), Shape::Ok, cx.now);
+        let pending = state.begin_call(command, access.into(), ReplyShape::Ok, cx.now);
         let number = self.next_job_id;
         self.next_job_id += 1;
-        let (database, batch_len) = (state.modes.database, state.batch.used_slots.len());
+        let (database, in_flight_at_start) = (state.modes.database, state.batch.used_slots.len());
         let (redis_mode, is_answered) = (state.mode(), false);
         let mut in_flight = RunningJob {
             redis_mode,
             database,
             is_answered,
-            batch_len,
+            in_flight_at_start,
             ..RunningJob::new(job, pending)
         };
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
@@ -71,7 +71,7 @@ impl Router {
         job: impl MultiStep + 'static,
         requests: Vec<Request>,
     ) {
-        let (number, pending) = (self.next_job_id, cx.detached_pending(AccessMode::Write.into()));
+        let (number, pending) = (self.next_job_id, cx.clientless_call(AccessMode::Write.into()));
         self.next_job_id += 1;
         let mut in_flight = RunningJob::new(job, pending);
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
@@ -89,19 +89,20 @@ impl Router {
     ) {
         let in_flight = self.running_jobs.remove(&number);
         let mut in_flight = in_flight
-            .or_else(|| self.promote_script(number, step, pending))
+            .or_else(|| self.script_to_job(number, step, pending))
             .expect("a step is awaited");
         in_flight.pending_steps -= 1;
         let mut steps = cx.new_steps(in_flight.redis_mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
         let is_tracking = state.is_some_and(|state| state.tracking.is_some());
         let burst = state.map(|state| &state.batch.used_slots);
-        steps.has_later_command = burst.is_some_and(|burst| burst.len() > in_flight.batch_len);
+        steps.has_later_command =
+            burst.is_some_and(|burst| burst.len() > in_flight.in_flight_at_start);
         steps.in_flight = in_flight.pending_steps;
         in_flight.handle(step, outcome, &mut steps);
-        let notes = std::mem::take(&mut steps.script_events);
+        let events = std::mem::take(&mut steps.script_events);
         let (is_exclusive, requests) = (steps.is_exclusive, steps.requests);
-        cx.script_events.extend(notes);
+        cx.script_events.extend(events);
         if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_exclusive) {
             state.make_exclusive();
         }
@@ -210,7 +211,10 @@ fn submit_request(
         cx.attach_script_source(ticket, &source);
     }
     let access = if is_read { AccessMode::Read } else { AccessMode::Write }.on_slot(step.slot);
-    cx.put_in_flight(ticket, Pending { shape: Shape::Step { job_id, step }, access, ..pending });
+    cx.put_in_flight(
+        ticket,
+        Pending { shape: ReplyShape::Step { job_id, step }, access, ..pending },
+    );
     Ok(())
 }
 

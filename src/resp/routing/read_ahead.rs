@@ -35,7 +35,7 @@ pub(crate) struct ReadAhead<J> {
     /// The reads that `job` has not asked for yet, with their outcomes once those have come.
     prefetched: BTreeMap<Slot, Option<CallResult>>,
     /// The slot that `job` has asked for last.
-    wanted_slot: Slot,
+    requested_slot: Slot,
     /// The last slot that was read ahead; `None` if no slot range follows.
     last_slot: Option<Slot>,
     consumed_outcomes: usize,
@@ -45,13 +45,13 @@ pub(crate) struct ReadAhead<J> {
 
 impl<J> ReadAhead<J> {
     pub(crate) fn new(job: J, window: ReadAheadWindow) -> Self {
-        let (prefetched, wanted_slot, consumed_outcomes, is_done) = Default::default();
+        let (prefetched, requested_slot, consumed_outcomes, is_done) = Default::default();
         Self {
             job,
             window,
             prefetched,
-            wanted_slot,
-            last_slot: Some(wanted_slot),
+            requested_slot,
+            last_slot: Some(requested_slot),
             consumed_outcomes,
             is_done,
         }
@@ -60,7 +60,7 @@ impl<J> ReadAhead<J> {
     /// Repeats the command's `request` for the following slot ranges, until the window is full.
     fn fill_window(&mut self, request: &Request, steps: &mut Steps<'_>) {
         let slot = request.step.slot;
-        let has_wrapped = slot < std::mem::replace(&mut self.wanted_slot, slot);
+        let has_wrapped = slot < std::mem::replace(&mut self.requested_slot, slot);
         self.last_slot =
             if has_wrapped { Some(slot) } else { self.last_slot.map(|it| it.max(slot)) };
         self.prefetched.extract_if(..slot, |_, outcome| outcome.is_some()).for_each(drop);

@@ -5,7 +5,7 @@ use sunstar_base::call::call_of;
 use sunstar_client::Reply;
 
 use super::state::{MultiStep, Router};
-use crate::connection::{Connection, Shape};
+use crate::connection::{Connection, ReplyShape};
 use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, Step, Steps};
 use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, Verdict};
@@ -80,7 +80,7 @@ impl MultiStep for RegistryCall {
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         let outcome = self.outcome.take()?;
         if self.answers_client {
-            return Some(state.outcome_to_reply(Shape::Raw, outcome));
+            return Some(state.outcome_to_reply(ReplyShape::Raw, outcome));
         }
         state.prefetch.get_or_insert_default().outcome = Some(outcome.map(|it| it.to_vec()));
         None

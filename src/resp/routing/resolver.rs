@@ -7,7 +7,7 @@ use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
 
-use super::commit::Commit;
+use super::commit::CommitDriver;
 use super::state::{MultiStep, Router, UnfinishedTxn};
 use crate::context::Context;
 use crate::node::RedisMode;
@@ -24,7 +24,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(2_000, 4_000);
 const SEEN_TXN_TTL: Micros = Micros::from_secs(30);
 
 #[derive(Debug)]
-struct AbandonedTxnJob(Commit);
+struct AbandonedTxnJob(CommitDriver);
 
 impl Router {
     /// Finishes abandoned transactions. `seen`: the unfinished ones in this core's replicas, and whether each replica leads.
@@ -32,30 +32,33 @@ impl Router {
         let mut oldest = Micros(0);
         for &(left, leads) in seen {
             let new = UnfinishedTxn { first_seen: cx.now, last_seen: cx.now, last_tried: None };
-            let sighting =
+            let entry =
                 self.unfinished_txns.entry((left.transaction.nonce, left.held)).or_insert(new);
-            sighting.last_seen = cx.now;
-            let age = cx.now.since(sighting.first_seen);
+            entry.last_seen = cx.now;
+            let age = cx.now.since(entry.first_seen);
             let delay = if leads { 0 } else { FOLLOWER_RESOLVE_DELAY.0 };
             oldest = if leads && left.held.is_some() { oldest.max(age) } else { oldest };
             if age.0 >= u64::from(left.transaction.lease_ms) * 1_000 + delay
-                && sighting
+                && entry
                     .last_tried
                     .is_none_or(|at| cx.now.since(at) >= RETRY_BACKOFF.after_failing(age))
             {
-                sighting.last_tried = Some(cx.now);
+                entry.last_tried = Some(cx.now);
                 let mut steps = cx.new_steps(RedisMode::Plain, 0);
-                let job =
-                    AbandonedTxnJob(Commit::take_over(self.coordination.clone(), left, &mut steps));
+                let job = AbandonedTxnJob(CommitDriver::from_abandoned(
+                    self.coordination.clone(),
+                    left,
+                    &mut steps,
+                ));
                 let requests = steps.requests;
                 self.send_unawaited(cx, job, requests);
             }
         }
-        self.unfinished_txns.retain(|_, sighting| cx.now.since(sighting.last_seen) < SEEN_TXN_TTL);
+        self.unfinished_txns.retain(|_, entry| cx.now.since(entry.last_seen) < SEEN_TXN_TTL);
         let held: SlotSet =
             seen.iter().filter_map(|(left, leads)| left.held.filter(|_| *leads)).collect();
         self.coordination.update_totals(|it| {
-            (it.held_slots, it.oldest_hold_ms) = (held.len().into(), oldest.0 / 1_000);
+            (it.prepared_slots, it.oldest_hold_ms) = (held.len().into(), oldest.0 / 1_000);
         });
     }
 }

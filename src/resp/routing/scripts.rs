@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A multi-step command costs more to set up than a short script costs to run. So until the outcome shows that one is
-//! needed, only the inputs for creating it are kept (`script_places`).
+//! needed, only the inputs for creating it are kept (`local_scripts`).
 
 use std::rc::Rc;
 
@@ -18,9 +18,9 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::Answer;
 
 use super::atomic::AtomicJob;
-use super::script_places::{ScriptEntry, SentScript};
+use super::local_scripts::{ScriptEntry, SentScript};
 use super::state::{Router, RunningJob};
-use crate::connection::{Connection, Pending, Shape};
+use crate::connection::{Connection, Pending, ReplyShape};
 use crate::context::{Context, build_call};
 use crate::plan::{
     AccessMode, CallKind, Plan, Route, ScriptSource, Step, Summary, Traits, Work, is_one_slot,
@@ -49,7 +49,7 @@ impl Router {
         let traits = traits | Traits::INDIVISIBLE | Traits::from_size(slots.len(), size);
         let plan = match self.admit(cx, state, command, Summary { slots, traits, size }) {
             Ok(plan) => plan,
-            Err(verdict) => return verdict,
+            Err(status) => return status,
         };
         let is_short = !plan.is_exclusive && !args.is_long();
         match plan.route {
@@ -61,23 +61,23 @@ impl Router {
                 if let (Ok(ticket), Some(source)) = (&ticket, &source) {
                     cx.attach_script_source(*ticket, source);
                 }
-                cx.begin_plain_call(state, command, plan, Shape::Raw, ticket)
+                cx.begin_plain_call(state, command, plan, ReplyShape::Raw, ticket)
             }
             // Caching clients and commands that prefetch need a multi-step command, so they cannot use this fast path.
-            Route::OneGroup(CallKind::Tentative { .. })
+            Route::OneGroup(CallKind::Optimistic { .. })
                 if is_short && state.tracking.is_none() && state.prefetch.is_none() =>
             {
-                self.send_tentative(cx, state, ScriptCall { command, source, args }, plan, slots)
+                self.send_optimistic(cx, state, ScriptCall { command, source, args }, plan, slots)
             }
             _ => {
                 let call = build_call(cx.calls.buffer.clone(), args);
-                let work = Work::single(call, slots.to_vec(), traits).with_source(source);
-                self.begin_work(cx, state, command, Shape::Raw, plan, work)
+                let work = Work::from_call(call, slots.to_vec(), traits).with_source(source);
+                self.begin_work(cx, state, command, ReplyShape::Raw, plan, work)
             }
         }
     }
 
-    fn send_tentative(
+    fn send_optimistic(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -85,21 +85,21 @@ impl Router {
         plan: Plan,
         slots: &[Slot],
     ) -> Verdict {
-        let (tag, slot, way) = (self.local_scripts.reserve(), slots[0], plan.access.mode);
-        let place = &mut self.local_scripts.entries[tag as usize];
-        place.slots.clear();
-        place.slots.extend_from_slice(slots);
-        let call = &mut place.call;
+        let (tag, slot, mode) = (self.local_scripts.reserve(), slots[0], plan.access.mode);
+        let entry = &mut self.local_scripts.entries[tag as usize];
+        entry.slots.clear();
+        entry.slots.extend_from_slice(slots);
+        let call = &mut entry.call;
         call.clear();
         call.extend_from_slice(source.as_ref().map_or(&[], |it| it.hash_prefix()));
         call.extend_from_slice(&self.local_scripts.call_prefix);
-        let is_across = !is_one_slot(&place.slots);
+        let is_across = !is_one_slot(&entry.slots);
         Scope { is_across, ..Scope::default() }.write(call);
         let call_offset = call.len();
         call.extend_from_slice(&cx.calls.buffer);
         args.iter_from(0).for_each(|argument| push_argument(call, argument));
         let native =
-            sunstar_client::Command::CallSlot { slot, call, reads: way == AccessMode::Read };
+            sunstar_client::Command::CallSlot { slot, call, reads: mode == AccessMode::Read };
         let ticket =
             cx.submit(native, Some(slot)).expect("the call is not long enough to be staged");
         if let Some(source) = &source {
@@ -108,16 +108,17 @@ impl Router {
 
         let (job_id, step) = (self.next_job_id, Step { slot, tag });
         self.next_job_id += 1;
-        let pending = state.begin_call(command, plan.access, Shape::Step { job_id, step }, cx.now);
-        cx.put_in_flight(ticket, Pending { access: way.on_slot(slot), ..pending });
-        place.sent_script = Some(SentScript {
+        let pending =
+            state.begin_call(command, plan.access, ReplyShape::Step { job_id, step }, cx.now);
+        cx.put_in_flight(ticket, Pending { access: mode.on_slot(slot), ..pending });
+        entry.sent_script = Some(SentScript {
             job_id,
             source,
             call_offset,
             plan,
             redis_mode: state.mode(),
             database: state.modes.database,
-            batch_len: state.batch.used_slots.len(),
+            in_flight_at_start: state.batch.used_slots.len(),
         });
         Verdict::InFlight
     }
@@ -125,14 +126,14 @@ impl Router {
     /// If one group has run a script by itself, rewrites the outcome into that of a plain call.
     #[inline]
     pub(crate) fn maybe_end_script(&mut self, pending: &mut Pending, outcome: &mut Outcome<'_>) {
-        if let Shape::Step { job_id, step } = pending.shape
+        if let ReplyShape::Step { job_id, step } = pending.shape
             && let Some(ScriptEntry { sent_script: Some(SentScript { plan, .. }), .. }) =
                 self.local_scripts.find(job_id, step)
             && let Outcome::Applied(applied) = outcome
             && let Some(Answer::Committed(_, reply)) = Answer::read(applied.value)
         {
             applied.value = reply;
-            (pending.shape, pending.access) = (Shape::Raw, plan.access);
+            (pending.shape, pending.access) = (ReplyShape::Raw, plan.access);
             self.local_scripts.release(step.tag);
         }
     }
@@ -142,7 +143,7 @@ impl Router {
         let unanswered = self.running_jobs.values().filter(|it| !it.is_answered);
         // A script on the fast path is not in `running_jobs` yet, so look for its call too.
         let steps = cx.calls.pending.iter().flatten();
-        let steps = steps.filter(|it| matches!(it.shape, Shape::Step { .. }));
+        let steps = steps.filter(|it| matches!(it.shape, ReplyShape::Step { .. }));
         unanswered.map(|it| &it.pending).chain(steps).any(|it| {
             it.start <= time
                 && (it.command.runs_script() || matches!(it.command.id, Id::EXEC | Id::ONCE))
@@ -150,7 +151,7 @@ impl Router {
     }
 
     /// Turns a fast-path script into a multi-step command, after its single-group call did not commit.
-    pub(super) fn promote_script(
+    pub(super) fn script_to_job(
         &mut self,
         number: u64,
         step: Step,
@@ -159,18 +160,19 @@ impl Router {
         let ScriptEntry { sent_script, mut call, slots } =
             std::mem::take(self.local_scripts.find(number, step)?);
         self.local_scripts.release(step.tag);
-        let SentScript { source, call_offset, plan, redis_mode, database, batch_len, .. } =
-            sent_script?;
+        let SentScript {
+            source, call_offset, plan, redis_mode, database, in_flight_at_start, ..
+        } = sent_script?;
         call.drain(..call_offset);
         let traits = Traits::ANY_KEYS | Traits::READS.only_if(plan.access.mode == AccessMode::Read);
-        let work = Work::single(call.into(), slots, traits).with_source(source);
-        let job = AtomicJob::already_sent(self.coordination.clone(), plan, Shape::Raw, work);
+        let work = Work::from_call(call.into(), slots, traits).with_source(source);
+        let job = AtomicJob::from_sent_call(self.coordination.clone(), plan, ReplyShape::Raw, work);
         Some(RunningJob {
             redis_mode,
             database,
             pending_steps: 1,
             is_answered: false,
-            batch_len,
+            in_flight_at_start,
             ..RunningJob::new(job, pending)
         })
     }

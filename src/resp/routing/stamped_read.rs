@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{Slot, SlotSet};
-use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
+use sunstar_txn::dating::{SKEW_MAX_MS, ValidityWindow};
 use sunstar_txn::{Answer, Step as Kind};
 
 use crate::plan::{SplitCommand, Step, Steps, Traits, Work};
@@ -33,8 +33,8 @@ pub(super) struct StampedRead {
     reply_bytes: usize,
     is_second_round: bool,
     has_changed: bool,
-    /// The span of time in which no key that the second round has found expires.
-    expiry_free_span: Validity,
+    /// The time span during which none of the keys found by the second round of reads expires.
+    expiry_free_span: ValidityWindow,
     /// Whether a group has reported that it does not own one of the read's slots.
     slot_has_moved: bool,
     error: Option<Failure>,
@@ -51,7 +51,8 @@ pub(super) enum ReadOutcome {
 impl StampedRead {
     /// Sends the first round of reads; `None` if one of its calls is too long for a frame.
     pub(super) fn begin(work: &Work, steps: &mut Steps<'_>) -> Option<Self> {
-        let by_part = Work::single(work.calls.clone(), partition_keys(work, steps), Traits::READS);
+        let by_part =
+            Work::from_call(work.calls.clone(), partition_keys(work, steps), Traits::READS);
         let mut split_command = SplitCommand::new(&by_part)?;
         let calls_and_stamps =
             split_command.take_calls().map(|(slot, call)| (slot, (call, 0))).collect();
@@ -74,7 +75,7 @@ impl StampedRead {
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Option<ReadOutcome> {
-        let outcome = outcome.and_then(|reply| steps.account_reply(reply, &mut self.reply_bytes));
+        let outcome = outcome.and_then(|reply| steps.charge_reply(reply, &mut self.reply_bytes));
         if let Some(reply) = self.record_outcome(step.slot, outcome) {
             self.split_command.handle_outcome(step, Ok(reply), steps);
         }
@@ -140,7 +141,7 @@ impl StampedRead {
         match Answer::read(&bytes) {
             Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {
                 self.expiry_free_span =
-                    self.expiry_free_span.and(Validity::take(&mut rest).unwrap_or_default());
+                    self.expiry_free_span.and(ValidityWindow::take(&mut rest).unwrap_or_default());
                 self.has_changed |= stamp != *known && !is_planted(PlantedBug::ReadsNotCompared);
             }
             Some(Answer::Stamped(stamp, reply)) => {

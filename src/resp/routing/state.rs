@@ -8,12 +8,12 @@ use std::rc::Rc;
 use sunstar_base::{Slot, Time};
 
 use super::commit::{CommitMerger, Coordination};
+use super::local_scripts::LocalScripts;
 use super::locked::Sequencer;
-use super::script_places::LocalScripts;
 use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
 use crate::node::RedisMode;
-use crate::plan::{CrossGroupPolicy, ExecReply, Order, Request, RoutingPolicy, Step, Steps};
+use crate::plan::{CrossGroupPolicy, ExecReply, OrderScope, Request, RoutingPolicy, Step, Steps};
 use crate::protocol::{CallResult, Failure};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
@@ -76,7 +76,7 @@ impl Router {
 
     /// Returns how pipelined commands currently keep their order on a listener in this `mode`.
     #[inline]
-    pub(crate) fn pipeline_order(&self, cx: &Context, mode: RedisMode) -> Order {
+    pub(crate) fn pipeline_order(&self, cx: &Context, mode: RedisMode) -> OrderScope {
         self.policy.ordering(mode, cx.rules, cx.view.map.groups.len())
     }
 }
@@ -122,7 +122,7 @@ pub(crate) struct RunningJob {
     pub(super) is_answered: bool,
     /// The connection's number of commands in flight just after this one started. If it is higher now, later ones have
     /// started.
-    pub(super) batch_len: usize,
+    pub(super) in_flight_at_start: usize,
 }
 
 impl RunningJob {
@@ -137,7 +137,7 @@ impl RunningJob {
             pending_steps: 0,
             last_failure: None,
             is_answered,
-            batch_len: 0,
+            in_flight_at_start: 0,
         }
     }
 

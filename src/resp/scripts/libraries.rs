@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::describing::LoadedLibrary;
+use super::loader::LoadedLibrary;
 use super::program::Program;
 use crate::plan::ScriptSource;
 
@@ -12,23 +12,23 @@ use crate::plan::ScriptSource;
 pub(crate) struct Libraries {
     /// The tag by which the registry knows this state of the libraries.
     pub(crate) version_tag: Vec<u8>,
-    pub(crate) all: Vec<LoadedLibrary>,
+    pub(crate) loaded: Vec<LoadedLibrary>,
     /// The functions of all libraries, by their names in lower case.
     pub(crate) functions: BTreeMap<Vec<u8>, Program>,
 }
 
 /// One connection's snapshot of the libraries. The core's copy could be older, because responses may be reordered.
 #[derive(Debug, Default)]
-pub(crate) struct KnownLibraries {
+pub(crate) struct LibrarySnapshot {
     pub(crate) libraries: Rc<Libraries>,
     /// Whether the snapshot is still valid: the client has sent nothing and changed no library since it was requested.
     pub(crate) are_current: bool,
 }
 
 impl Libraries {
-    pub(crate) fn new(tag: &[u8], all: Vec<LoadedLibrary>) -> Self {
+    pub(crate) fn new(tag: &[u8], loaded: Vec<LoadedLibrary>) -> Self {
         let mut functions = BTreeMap::new();
-        for (library, source) in &all {
+        for (library, source) in &loaded {
             let source = ScriptSource::new(source);
             for it in &library.functions {
                 let function = Some(it.name[..].into());
@@ -36,6 +36,6 @@ impl Libraries {
                 functions.insert(it.name.as_bytes().to_ascii_lowercase(), program);
             }
         }
-        Self { version_tag: tag.to_vec(), all, functions }
+        Self { version_tag: tag.to_vec(), loaded, functions }
     }
 }

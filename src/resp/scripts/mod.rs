@@ -1,12 +1,12 @@
 //! One core's cache of scripts and libraries. `commands` fills it from the cluster's registry.
 
 mod cache;
-mod describing;
 mod libraries;
+mod loader;
 mod program;
 mod state;
 
-pub(crate) use describing::LoadedLibrary;
-pub(crate) use libraries::{KnownLibraries, Libraries};
+pub(crate) use libraries::{Libraries, LibrarySnapshot};
+pub(crate) use loader::LoadedLibrary;
 pub(crate) use program::Program;
 pub(crate) use state::Scripts;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use sunstar_base::Slot;
 
 use super::cache::Cache;
-use super::describing::LibraryLoader;
 use super::libraries::Libraries;
+use super::loader::LibraryLoader;
 
 /// One core's cached scripts and libraries.
 #[derive(Debug, Default)]
@@ -20,6 +20,6 @@ pub(crate) struct Scripts {
 impl Scripts {
     /// How many scripts, libraries and functions there are.
     pub(crate) fn counts(&self) -> [usize; 3] {
-        [self.cache.by_sha.len(), self.libraries.all.len(), self.libraries.functions.len()]
+        [self.cache.by_sha.len(), self.libraries.loaded.len(), self.libraries.functions.len()]
     }
 }

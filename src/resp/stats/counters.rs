@@ -9,7 +9,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect};
 use sunstar_commands::{Command, Id};
 
-use crate::connection::Shape;
+use crate::connection::ReplyShape;
 use crate::node::NodeStats;
 
 /// The most error codes that are counted separately.
@@ -42,9 +42,9 @@ pub(crate) struct Statistics {
     pub(crate) errors: BTreeMap<String, u64>,
     pub(crate) commands: u64,
     /// The totals when the current second began, and when that was.
-    rate_baseline: (Sample, Time),
+    rate_baseline: (RateCounters, Time),
     /// The rates during the last full second.
-    pub(crate) rates_per_second: Sample,
+    pub(crate) rates_per_second: RateCounters,
     pub(crate) accepted_connections: u64,
     /// How many connections were refused, by `maxclients` or protected mode.
     pub(crate) refused_connections: u64,
@@ -60,7 +60,7 @@ pub(crate) struct Statistics {
 }
 
 /// The counters of which `INFO` also shows a rate per second: commands, bytes in, and bytes out.
-type Sample = [u64; 3];
+type RateCounters = [u64; 3];
 
 /// A gateway's counters, for metrics. `CONFIG RESETSTAT` resets them.
 #[derive(Debug, Default)]
@@ -90,8 +90,8 @@ pub struct CrossGroupTotals {
     /// Abandoned transactions that the gateway has finished by asking their primary slots.
     pub resolved_abandoned: u64,
     /// Slots that keep the record of a prepared transaction, in the groups that the gateway's core leads.
-    pub held_slots: u64,
-    /// For how many milliseconds the oldest of `held_slots` is known to have been prepared.
+    pub prepared_slots: u64,
+    /// For how many milliseconds the oldest of `prepared_slots` is known to have been prepared.
     pub oldest_hold_ms: u64,
 }
 
@@ -120,31 +120,31 @@ impl Statistics {
     /// Counts a command that was answered. `tracks_latency`: its duration also goes into its histogram.
     pub(crate) fn record_call(
         &mut self,
-        called: &Command,
+        command: &Command,
         took: Micros,
         failed: bool,
         tracks_latency: bool,
     ) {
         self.commands += 1;
-        let figures = self.counters_mut(called);
-        figures.calls += 1;
-        figures.total_time.0 = figures.total_time.0.saturating_add(took.0);
-        figures.failed += u64::from(failed);
+        let counters = self.counters_mut(command);
+        counters.calls += 1;
+        counters.total_time.0 = counters.total_time.0.saturating_add(took.0);
+        counters.failed += u64::from(failed);
         if tracks_latency {
-            figures.histogram.get_or_insert_default().record(took, 1);
+            counters.histogram.get_or_insert_default().record(took, 1);
         }
     }
 
     /// Counts the `calls` of a command within transactions or scripts. Their time counts for `EXEC` or the script.
-    pub(crate) fn record_nested(&mut self, called: &Command, calls: u32, failed: u32) {
+    pub(crate) fn record_nested(&mut self, command: &Command, calls: u32, failed: u32) {
         self.commands += u64::from(calls);
-        let figures = self.counters_mut(called);
-        figures.calls += u64::from(calls);
-        figures.failed += u64::from(failed);
+        let counters = self.counters_mut(command);
+        counters.calls += u64::from(calls);
+        counters.failed += u64::from(failed);
     }
 
-    pub(crate) fn record_rejected(&mut self, called: &Command) {
-        self.counters_mut(called).rejected += 1;
+    pub(crate) fn record_rejected(&mut self, command: &Command) {
+        self.counters_mut(command).rejected += 1;
     }
 
     pub(super) fn record_error(&mut self, code: String) {
@@ -156,43 +156,50 @@ impl Statistics {
     /// When `tick` is due; `None` while the rates are zero and stay so.
     pub(crate) fn next_sample(&self) -> Option<Time> {
         let (before, at) = self.rate_baseline;
-        let is_quiet = before == self.sample();
-        (!is_quiet || self.rates_per_second != Sample::default()).then(|| at + SAMPLE_INTERVAL)
+        let is_quiet = before == self.rate_counters();
+        (!is_quiet || self.rates_per_second != RateCounters::default())
+            .then(|| at + SAMPLE_INTERVAL)
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
         let (before, at) = self.rate_baseline;
         let passed = now.since(at).0;
         if passed >= SAMPLE_INTERVAL.0 {
-            let sample = self.sample();
+            let sample = self.rate_counters();
             self.rates_per_second = from_fn(|it| (sample[it] - before[it]) * 1_000_000 / passed);
             self.rate_baseline = (sample, now);
         }
     }
 
-    const fn sample(&self) -> Sample {
+    const fn rate_counters(&self) -> RateCounters {
         [self.commands, self.bytes_in, self.bytes_out]
     }
 
-    /// Resets the counters. Expired and evicted keys are counted from these `figures` on.
-    pub(crate) fn reset(&mut self, figures: &NodeStats) {
-        let (expired_keys, evicted_keys) = (figures.expired_keys, figures.evicted_keys);
-        let rate_baseline = (Sample::default(), self.rate_baseline.1);
+    /// Resets the counters. `stats` becomes the baseline for the counts of expired and evicted keys.
+    pub(crate) fn reset(&mut self, stats: &NodeStats) {
+        let (expired_keys, evicted_keys) = (stats.expired_keys, stats.evicted_keys);
+        let rate_baseline = (RateCounters::default(), self.rate_baseline.1);
         *self = Self { rate_baseline, expired_keys, evicted_keys, ..Self::new() };
     }
 
     #[inline]
-    pub(crate) fn record_lookups(&mut self, shape: Shape, applied: &Applied<'_>) {
+    pub(crate) fn record_lookups(&mut self, shape: ReplyShape, applied: &Applied<'_>) {
         match shape {
-            Shape::Value if applied.effect == Effect::Done => self.hits += 1,
-            Shape::Value => self.misses += 1,
-            Shape::Raw | Shape::Transaction | Shape::PartialExec | Shape::Step { .. } => {
+            ReplyShape::Value if applied.effect == Effect::Done => self.hits += 1,
+            ReplyShape::Value => self.misses += 1,
+            ReplyShape::Raw
+            | ReplyShape::Transaction
+            | ReplyShape::PartialExec
+            | ReplyShape::Step { .. } => {
                 // After a wait for a lock, the number is the negative marker `Applied::SERVED` instead of hit and miss
                 // counts.
                 self.add_lookups(applied.number.max(0));
             }
             // The sequencer counts its own lookups, because it discards some of its reads.
-            Shape::Ok | Shape::Number | Shape::Watcher | Shape::ToSequencer(_) => {}
+            ReplyShape::Ok
+            | ReplyShape::Number
+            | ReplyShape::Watcher
+            | ReplyShape::ToSequencer(_) => {}
         }
     }
 
@@ -203,8 +210,8 @@ impl Statistics {
     }
 
     pub(crate) fn totals(&self) -> GatewayTotals {
-        let commands = self.used_commands().map(|(name, figures)| {
-            let CommandCounters { calls, total_time, rejected, failed, ref histogram } = *figures;
+        let commands = self.used_commands().map(|(name, counters)| {
+            let CommandCounters { calls, total_time, rejected, failed, ref histogram } = *counters;
             let durations = histogram.as_ref().map(|histogram| histogram.to_coarse(total_time));
             CommandTotals { name: name.to_owned(), calls, failed, rejected, total_time, durations }
         });
@@ -243,13 +250,13 @@ impl Statistics {
         let all =
             Command::all_with_subcommands().map(|it| (it.name, &self.per_command[it.id.index()]));
         let mut sent: Vec<_> =
-            all.filter(|(_, figures)| figures.calls + figures.rejected > 0).collect();
+            all.filter(|(_, counters)| counters.calls + counters.rejected > 0).collect();
         sent.cold_sort_by_key(|&(name, _)| (name.contains('|'), name));
         sent.into_iter()
     }
 
-    fn counters_mut(&mut self, called: &Command) -> &mut CommandCounters {
-        &mut self.per_command[called.id.index()]
+    fn counters_mut(&mut self, command: &Command) -> &mut CommandCounters {
+        &mut self.per_command[command.id.index()]
     }
 }
 
@@ -280,11 +287,11 @@ mod tests {
         other.record_call(get, Micros(7), true, false);
         other.record_rejected(get);
         one.add(&other);
-        let (name, figures) = one.used_commands().next().expect("one was called");
-        let counts = (figures.calls, figures.total_time.0, figures.rejected, figures.failed);
+        let (name, counters) = one.used_commands().next().expect("one was called");
+        let counts = (counters.calls, counters.total_time.0, counters.rejected, counters.failed);
         assert_eq!((name, counts), ("get", (3, 17, 1, 1)));
         assert_eq!(one.errors.get("ERR"), Some(&2));
-        assert_eq!(figures.histogram.as_ref().map(|histogram| histogram.within(999)), Some(5));
+        assert_eq!(counters.histogram.as_ref().map(|histogram| histogram.within(999)), Some(5));
     }
 
     #[test]

@@ -32,7 +32,7 @@ impl LatencyEvent {
     fn add(&mut self, second: u64, millis: u64) {
         self.max_ms = self.max_ms.max(millis);
         match self.samples.back_mut() {
-            Some((last, most)) if *last == second => *most = millis.max(*most),
+            Some((last, max)) if *last == second => *max = millis.max(*max),
             _ => self.samples.push_back((second, millis)),
         }
         if self.samples.len() > SAMPLES_MAX {
@@ -45,13 +45,13 @@ impl Latencies {
     /// Adds a sample for a command that took at least `threshold` milliseconds, unless that is 0.
     pub(super) fn sample(
         &mut self,
-        called: &'static Command,
+        command: &'static Command,
         Timing { end, elapsed }: Timing,
         threshold: u64,
     ) {
         let millis = elapsed.0 / 1_000;
         if threshold > 0 && millis >= threshold {
-            let event = if called.has(Flags::FAST) { "fast-command" } else { "command" };
+            let event = if command.has(Flags::FAST) { "fast-command" } else { "command" };
             self.0.entry(event.to_owned()).or_default().add(end.0 / 1_000_000, millis);
         }
     }
@@ -86,9 +86,9 @@ mod tests {
     fn samples_of_cores_are_merged_by_second() {
         let set = sunstar_commands::Id::SET.command();
         let sample = |latencies: &mut Latencies, second: u64, millis| {
-            let when =
+            let timing =
                 Timing { end: WallTime(second * 1_000_000), elapsed: Micros::from_millis(millis) };
-            latencies.sample(set, when, 10);
+            latencies.sample(set, timing, 10);
         };
         let (mut one, mut other) = (Latencies::default(), Latencies::default());
         sample(&mut one, 5, 9);

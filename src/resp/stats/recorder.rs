@@ -40,20 +40,22 @@ impl Stats {
         self.parameters.get(Parameter::SlowLogMicros) >= 0
     }
 
-    /// Records a completed command in the statistics and the slow log. `place` is the position of its reply.
+    /// Records a completed command in the statistics and the slow log. `position` is its reply's position.
     pub(crate) fn record_completed(
         &mut self,
         state: &mut Connection,
-        place: u64,
-        called: &'static Command,
-        when: Timing,
+        position: u64,
+        command: &'static Command,
+        timing: Timing,
     ) {
-        self.record_command(state, called, when);
-        if self.is_slow(when.elapsed)
-            && self.slow_log.accepts(when.end, self.parameters.get_u64(Parameter::SlowCommandsMax))
-            && let Some(note) = state.batch.logged_args.get(place)
+        self.record_command(state, command, timing);
+        if self.is_slow(timing.elapsed)
+            && self
+                .slow_log
+                .accepts(timing.end, self.parameters.get_u64(Parameter::SlowCommandsMax))
+            && let Some(args) = state.batch.logged_args.get(position)
         {
-            self.log_slow(when, state, note);
+            self.log_slow(timing, state, args);
         }
     }
 
@@ -79,12 +81,12 @@ impl Stats {
         true
     }
 
-    fn record_command(&mut self, state: &mut Connection, called: &'static Command, when: Timing) {
+    fn record_command(&mut self, state: &mut Connection, command: &'static Command, when: Timing) {
         let failed = self.record_error(state);
         let tracks_latency = self.parameters.get(Parameter::LatencyTracking) != 0;
-        self.statistics.record_call(called, when.elapsed, failed, tracks_latency);
+        self.statistics.record_call(command, when.elapsed, failed, tracks_latency);
         let threshold = self.parameters.get_u64(Parameter::LatencyMillis);
-        self.latencies.sample(called, when, threshold);
+        self.latencies.sample(command, when, threshold);
     }
 
     fn is_slow(&self, took: Micros) -> bool {
@@ -92,8 +94,8 @@ impl Stats {
             .is_ok_and(|slow| took.0 >= slow)
     }
 
-    fn log_slow(&mut self, when: Timing, state: &Connection, note: LogArgs) {
+    fn log_slow(&mut self, timing: Timing, state: &Connection, args: LogArgs) {
         let max = self.parameters.get_u64(Parameter::SlowCommandsMax);
-        self.slow_log.push(when, &state.client, note, max);
+        self.slow_log.push(timing, &state.client, args, max);
     }
 }

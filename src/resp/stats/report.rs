@@ -65,8 +65,8 @@ impl StatsReport {
         self.tracking.keys += other.tracking.keys;
         self.tracking.readers += other.tracking.readers;
         self.tracking.prefixes += other.tracking.prefixes;
-        self.blocking_counts.keys.extend(other.blocking_counts.keys);
-        self.blocking_counts.streams.extend(other.blocking_counts.streams);
+        self.blocking_counts.key_hashes.extend(other.blocking_counts.key_hashes);
+        self.blocking_counts.stream_hashes.extend(other.blocking_counts.stream_hashes);
         self.pubsub.clients += other.pubsub.clients;
         self.pubsub.hashes.iter_mut().zip(other.pubsub.hashes).for_each(|(own, it)| own.extend(it));
         self.acl_denials = std::array::from_fn(|at| self.acl_denials[at] + other.acl_denials[at]);
@@ -86,9 +86,9 @@ pub(crate) struct PubSubCounts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BlockingCounts {
     /// Hashes of the keys with their databases, so that one which several wait for counts once.
-    pub(crate) keys: BTreeSet<u64>,
+    pub(crate) key_hashes: BTreeSet<u64>,
     /// The hashes of the keys whose removal ends a wait: the streams of `XREADGROUP`.
-    pub(crate) streams: BTreeSet<u64>,
+    pub(crate) stream_hashes: BTreeSet<u64>,
 }
 
 impl BlockingCounts {
@@ -103,8 +103,8 @@ impl BlockingCounts {
         for at in command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at])).take(count)
         {
             let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((database, args[at]));
-            self.keys.insert(hash);
-            self.streams.extend((command.id == Id::XREADGROUP).then_some(hash));
+            self.key_hashes.insert(hash);
+            self.stream_hashes.extend((command.id == Id::XREADGROUP).then_some(hash));
         }
     }
 }

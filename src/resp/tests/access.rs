@@ -24,20 +24,20 @@ impl Harness {
     }
 
     pub(super) fn install_users(&mut self, table: &UserTable, freshness: Freshness) {
-        let guard = self.gateway.acl.acl.clone();
-        guard.borrow_mut().update(table, freshness);
-        self.gateway.set_acl(&guard);
+        let acl = self.gateway.acl.acl.clone();
+        acl.borrow_mut().update_users(table, freshness);
+        self.gateway.set_acl(&acl);
     }
 }
 
 /// Returns a password-protected gateway, an administrator, and a client logged in as `u` with these rules.
 fn harness_with_user(rules: &str) -> (Harness, ConnectionId, ConnectionId) {
-    let (mut door, admin) = Harness::with_client();
+    let (mut env, admin) = Harness::with_client();
     let setup = format!("CONFIG SET requirepass secret\r\nACL SETUSER u on >pw {rules}\r\n");
-    assert_eq!(door.send(admin, &setup), "+OK\r\n+OK\r\n");
-    let user = door.connect(2);
-    assert_eq!(door.send(user, "AUTH u pw\r\n"), "+OK\r\n");
-    (door, admin, user)
+    assert_eq!(env.send(admin, &setup), "+OK\r\n+OK\r\n");
+    let user = env.connect(2);
+    assert_eq!(env.send(user, "AUTH u pw\r\n"), "+OK\r\n");
+    (env, admin, user)
 }
 
 /// Returns the name and a shortest request of every command that normally needs a login.
@@ -52,96 +52,96 @@ pub(super) fn commands_needing_login() -> impl Iterator<Item = (&'static str, St
 
 #[test]
 fn all_but_four_commands_need_a_login_and_permission() {
-    let (mut door, _, user) = harness_with_user("~*");
-    let stranger = door.connect(3);
+    let (mut env, _, user) = harness_with_user("~*");
+    let anonymous = env.connect(3);
     for (name, line) in commands_needing_login() {
-        assert_eq!(door.send(stranger, &line), "-NOAUTH Authentication required.\r\n", "{line}");
+        assert_eq!(env.send(anonymous, &line), "-NOAUTH Authentication required.\r\n", "{line}");
         let denied = format!("-NOPERM User u has no permissions to run the '{name}' command\r\n");
-        assert_eq!(door.send(user, &line), denied);
+        assert_eq!(env.send(user, &line), denied);
     }
 }
 
 #[test]
 fn a_script_may_use_every_key_if_its_user_may_read_and_write_them_all() {
-    let (mut door, _, user) = harness_with_user("+@all %R~* %W~*");
-    let state = door.gateway.cx.connections.get(user).unwrap();
-    let grants = Grants::read(door.gateway.acl.script_permissions_for(state));
+    let (mut env, _, user) = harness_with_user("+@all %R~* %W~*");
+    let state = env.gateway.cx.connections.get(user).unwrap();
+    let grants = Grants::read(env.gateway.acl.script_permissions_for(state));
     assert_eq!(grants.check(b"incr", &[Need::Key(b"k", KeyAccess::ALL)]), Ok(()));
 }
 
 #[test]
 fn a_keyspace_command_in_once_needs_its_own_permission() {
-    let (mut door, _, user) = harness_with_user("~k +once +swapdb");
-    let denied = door.send(user, "ONCE k 1-1-1 1 FLUSHALL\r\n");
+    let (mut env, _, user) = harness_with_user("~k +once +swapdb");
+    let denied = env.send(user, "ONCE k 1-1-1 1 FLUSHALL\r\n");
     assert!(denied.starts_with("-NOPERM") && denied.contains("'flushall'"), "{denied}");
-    assert!(!door.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
-    let (mut door, _, user) = harness_with_user("~k +@all -swapdb");
-    door.check_prefix(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n", "-NOPERM");
+    assert!(!env.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
+    let (mut env, _, user) = harness_with_user("~k +@all -swapdb");
+    env.check_prefix(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n", "-NOPERM");
 }
 
 #[test]
 fn an_unauthenticated_client_gets_little_memory_and_time() {
-    let (mut door, ..) = harness_with_user("");
-    let [many, long, silent] = [3, 4, 5].map(|id| door.connect(id));
+    let (mut env, ..) = harness_with_user("");
+    let [many, long, silent] = [3, 4, 5].map(|id| env.connect(id));
     let error = |kind| format!("-ERR Protocol error: unauthenticated {kind} length\r\n");
-    assert_eq!(door.send(many, "*11\r\n"), error("multibulk"));
-    assert_eq!(door.send(long, "*1\r\n$16385\r\n"), error("bulk"));
-    door.gateway.tick(door.now + Micros::from_secs(31));
-    door.drain_outputs();
-    assert_eq!(door.closed, [many, long, silent]);
+    assert_eq!(env.send(many, "*11\r\n"), error("multibulk"));
+    assert_eq!(env.send(long, "*1\r\n$16385\r\n"), error("bulk"));
+    env.gateway.tick(env.now + Micros::from_secs(31));
+    env.drain_outputs();
+    assert_eq!(env.closed, [many, long, silent]);
 }
 
 #[test]
 fn wrong_passwords_are_answered_slowly() {
-    let (mut door, _, user) = harness_with_user("");
-    assert_eq!(door.send(user, &"AUTH guess\r\n".repeat(50)).matches("-WRONGPASS").count(), 50);
-    assert!(door.now >= Time(3_900_000), "{:?}", door.now);
+    let (mut env, _, user) = harness_with_user("");
+    assert_eq!(env.send(user, &"AUTH guess\r\n".repeat(50)).matches("-WRONGPASS").count(), 50);
+    assert!(env.now >= Time(3_900_000), "{:?}", env.now);
 }
 
 #[test]
 fn changes_reach_open_connections_and_queued_commands() {
-    let (mut door, admin, user) = harness_with_user("~a* +@all");
-    assert_eq!(door.send(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
-    door.send(admin, "ACL SETUSER u -set\r\n");
-    door.check_prefix(user, "EXEC\r\n", "-EXECABORT Transaction discarded because of: NOPERM");
+    let (mut env, admin, user) = harness_with_user("~a* +@all");
+    assert_eq!(env.send(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
+    env.send(admin, "ACL SETUSER u -set\r\n");
+    env.check_prefix(user, "EXEC\r\n", "-EXECABORT Transaction discarded because of: NOPERM");
     for inside in ["SET a 1", "GET {a}b"] {
-        door.check_prefix(user, &format!("ONCE a token 1 {inside}\r\n"), "-NOPERM");
+        env.check_prefix(user, &format!("ONCE a token 1 {inside}\r\n"), "-NOPERM");
     }
-    assert_eq!(door.send(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
-    assert_eq!(door.closed, [user]);
+    assert_eq!(env.send(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
+    assert_eq!(env.closed, [user]);
 }
 
 #[test]
 fn a_command_held_by_a_partition_is_checked_against_new_users() {
-    let (mut door, _, user) = harness_with_user("~* +@all");
-    door.install_users(&UserTable::default(), Freshness::Unconfirmed);
-    door.check_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
-    door.install_users(&UserTable::default(), Freshness::Outdated);
-    door.gateway.on_input(user, b"SET k 1\r\n", door.now);
-    door.drain_outputs();
-    door.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
-    door.check_prefix(user, "", "-NOPERM");
+    let (mut env, _, user) = harness_with_user("~* +@all");
+    env.install_users(&UserTable::default(), Freshness::Unconfirmed);
+    env.check_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
+    env.install_users(&UserTable::default(), Freshness::Outdated);
+    env.gateway.on_input(user, b"SET k 1\r\n", env.now);
+    env.drain_outputs();
+    env.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
+    env.check_prefix(user, "", "-NOPERM");
 }
 
 #[test]
 fn a_node_that_is_cut_off_refuses_a_transaction_as_a_whole() {
-    let (mut door, _, user) = harness_with_user("~* +@all");
-    door.install_users(&UserTable::default(), Freshness::Unconfirmed);
-    let replies = door.send(user, "MULTI\r\nINCR k\r\nEXEC\r\nMULTI\r\n");
+    let (mut env, _, user) = harness_with_user("~* +@all");
+    env.install_users(&UserTable::default(), Freshness::Unconfirmed);
+    let replies = env.send(user, "MULTI\r\nINCR k\r\nEXEC\r\nMULTI\r\n");
     assert!(replies.starts_with("+OK\r\n+QUEUED\r\n-CLUSTERDOWN"), "{replies}");
-    door.install_users(&UserTable::default(), Freshness::Current);
-    assert_eq!(door.send(user, "INCR k\r\nDISCARD\r\n"), "+QUEUED\r\n+OK\r\n");
+    env.install_users(&UserTable::default(), Freshness::Current);
+    assert_eq!(env.send(user, "INCR k\r\nDISCARD\r\n"), "+QUEUED\r\n+OK\r\n");
 }
 
 #[test]
 fn acl_pubsub_default_applies_to_new_and_reset_users() {
-    let (mut door, admin, _) = harness_with_user("+@all");
-    door.send(admin, "ACL SETUSER cleared +get\r\nCONFIG SET acl-pubsub-default allchannels\r\n");
+    let (mut env, admin, _) = harness_with_user("+@all");
+    env.send(admin, "ACL SETUSER cleared +get\r\nCONFIG SET acl-pubsub-default allchannels\r\n");
     for rules in ["u +ping", "new on", "narrow resetchannels &a (+get)", "cleared reset"] {
-        door.check(admin, &format!("ACL SETUSER {rules}"), "+OK");
+        env.check(admin, &format!("ACL SETUSER {rules}"), "+OK");
     }
-    door.check(admin, "CONFIG SET acl-pubsub-default resetchannels;ACL SETUSER late", "+OK +OK");
-    let list = door.send(admin, "ACL LIST\r\n");
+    env.check(admin, "CONFIG SET acl-pubsub-default resetchannels;ACL SETUSER late", "+OK +OK");
+    let list = env.send(admin, "ACL LIST\r\n");
     let channels = |name| {
         let line = list.lines().find(|it| it.starts_with(&format!("user {name} "))).expect(&list);
         line.split([' ', '(']).filter(|it| it.starts_with('&')).collect::<Vec<_>>().join(" ")
@@ -152,65 +152,65 @@ fn acl_pubsub_default_applies_to_new_and_reset_users() {
 
 #[test]
 fn acllog_max_len_bounds_the_refusals_that_are_kept() {
-    let (mut door, admin, user) = harness_with_user("+get");
+    let (mut env, admin, user) = harness_with_user("+get");
     for kept in [200, 3, 0] {
-        door.check(admin, &format!("CONFIG SET acllog-max-len {kept}"), "+OK");
+        env.check(admin, &format!("CONFIG SET acllog-max-len {kept}"), "+OK");
         for key in 0..210 {
-            door.send(user, &format!("GET {key}\r\n"));
+            env.send(user, &format!("GET {key}\r\n"));
         }
-        assert!(door.send(admin, "ACL LOG 999\r\n").starts_with(&format!("*{kept}\r\n")), "{kept}");
+        assert!(env.send(admin, "ACL LOG 999\r\n").starts_with(&format!("*{kept}\r\n")), "{kept}");
     }
 }
 
 #[test]
 fn passwords_reach_no_monitor_and_no_log() {
-    let (mut door, admin, user) = harness_with_user("+@all");
-    door.send(admin, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
+    let (mut env, admin, user) = harness_with_user("+@all");
+    env.send(admin, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
     for line in [
         "AUTH hunter2",
         "HELLO 2 AUTH u hunter2",
         "ACL SETUSER v >hunter2",
         "CONFIG SET requirepass hunter2",
     ] {
-        door.send(user, &format!("{line}\r\nMULTI\r\n{line}\r\nEXEC\r\n"));
+        env.send(user, &format!("{line}\r\nMULTI\r\n{line}\r\nEXEC\r\n"));
     }
-    let shown = door.send(user, "SLOWLOG GET 99\r\nACL LOG\r\nACL LIST\r\nCONFIG GET *\r\n")
-        + &door.take_replies(admin);
+    let shown = env.send(user, "SLOWLOG GET 99\r\nACL LOG\r\nACL LIST\r\nCONFIG GET *\r\n")
+        + &env.take_replies(admin);
     assert!(shown.matches("(redacted)").count() > 10 && !shown.contains("hunter2"), "{shown}");
 }
 
 #[test]
 fn a_restricted_user_opens_no_session_in_the_name_of_a_gateway() {
-    let (door, _, user) = harness_with_user("+get ~a*");
-    let state = door.gateway.cx.connections.get(user).unwrap();
-    let mut guard = door.gateway.acl.acl.borrow_mut();
-    let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
+    let (env, _, user) = harness_with_user("+get ~a*");
+    let state = env.gateway.cx.connections.get(user).unwrap();
+    let mut acl = env.gateway.acl.acl.borrow_mut();
+    let client = NativeClient::new(&acl, state.auth.login.clone().unwrap(), state.client.address);
     let (mut owned, mut plain) = (Vec::new(), Vec::new());
     encode_open_owned_session(1, GroupId(1), SessionOwner::from_words([1; 3]).unwrap(), &mut owned);
     encode_open_session(1, GroupId(1), &mut plain);
     let owned = AlignedBuf::copy_of(&owned);
-    let screened = client.authorize(&mut guard, &scan_trusted(&owned).unwrap(), Time(0));
+    let screened = client.authorize(&mut acl, &scan_trusted(&owned).unwrap(), Time(0));
     assert!(matches!(screened, Ok(FrameDecision::Rewritten(frame)) if frame[..] == plain));
 }
 
 #[test]
 fn native_calls_cannot_hide_a_command_or_a_key() {
-    let (door, _, user) = harness_with_user("+@all -@dangerous +sort -del ~a* %W~w");
-    let state = door.gateway.cx.connections.get(user).unwrap();
-    let mut guard = door.gateway.acl.acl.borrow_mut();
-    let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
+    let (env, _, user) = harness_with_user("+@all -@dangerous +sort -del ~a* %W~w");
+    let state = env.gateway.cx.connections.get(user).unwrap();
+    let mut acl = env.gateway.acl.acl.borrow_mut();
+    let client = NativeClient::new(&acl, state.auth.login.clone().unwrap(), state.client.address);
     let mut passes = |kind, key: &[u8], value: &[u8]| {
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
         let sequence = Sequence(1);
         builder.push(&Operation { sequence, kind, flags: 0, key, value, expected: b"" });
         builder.encode_write(1, GroupId(1), SessionId(1), Sequence(1), &mut frame);
         let frame = AlignedBuf::copy_of(&frame);
-        let decision = client.authorize(&mut guard, &scan_trusted(&frame).unwrap(), Time(0));
+        let decision = client.authorize(&mut acl, &scan_trusted(&frame).unwrap(), Time(0));
         !matches!(decision.unwrap(), FrameDecision::Refused(_))
     };
-    let blind =
+    let write_only =
         (0..=u8::MAX).map(OperationKind::from_number).filter(|&kind| passes(kind, b"w", b""));
-    assert_eq!(blind.collect::<Vec<_>>(), [OperationKind::Put, OperationKind::Append]);
+    assert_eq!(write_only.collect::<Vec<_>>(), [OperationKind::Put, OperationKind::Append]);
     for (line, expected) in [
         ("BLOCK START id BLPOP a 0", true),
         ("BLOCK START id BLPOP a w 0", false),

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn errors_of_client_are_those_of_redis() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     let cases = [
         ("KILL ID 0", "-ERR client-id should be greater than 0"),
         ("KILL ID 1 TYPE foo", "-ERR Unknown client type 'foo'"),
@@ -47,20 +47,20 @@ fn errors_of_client_are_those_of_redis() {
         ("SETINFO foo x", "-ERR Unrecognized option 'foo'"),
         ("REPLY", "-ERR wrong number of arguments for 'client|reply' command"),
     ];
-    door.check_subcommands(client, "CLIENT", &cases);
-    let heard = door.send(client, "CLIENT TRACKINGINFO\r\n");
+    env.check_subcommands(client, "CLIENT", &cases);
+    let replies = env.send(client, "CLIENT TRACKINGINFO\r\n");
     let expected =
         "*6\r\n$5\r\nflags\r\n*1\r\n$3\r\noff\r\n$8\r\nredirect\r\n:-1\r\n$8\r\nprefixes\r\n*0\r\n";
-    assert_eq!(heard, expected);
+    assert_eq!(replies, expected);
 }
 
 #[test]
 fn filters_choose_the_clients_that_meet_all_of_them() {
-    let (mut door, [a, b, c]) = Harness::with_clients();
-    door.send(a, "CLIENT SETNAME a\r\n");
-    door.send(b, "CLIENT SETNAME b\r\nCLIENT SETINFO LIB-NAME py\r\nCLIENT CAPA redirect\r\n");
-    door.send(c, "CLIENT SETNAME c\r\nCLIENT NO-EVICT ON\r\nCLIENT NO-TOUCH ON\r\n");
-    let ids = [a, c].map(|it| door.send(it, "CLIENT ID\r\n")[1..].trim().to_owned()).join(" ");
+    let (mut env, [a, b, c]) = Harness::with_clients();
+    env.send(a, "CLIENT SETNAME a\r\n");
+    env.send(b, "CLIENT SETNAME b\r\nCLIENT SETINFO LIB-NAME py\r\nCLIENT CAPA redirect\r\n");
+    env.send(c, "CLIENT SETNAME c\r\nCLIENT NO-EVICT ON\r\nCLIENT NO-TOUCH ON\r\n");
+    let ids = [a, c].map(|it| env.send(it, "CLIENT ID\r\n")[1..].trim().to_owned()).join(" ");
     for (filter, expected) in [
         ("USER default DB 0", "abc"),
         ("SKIPME yes", "bc"),
@@ -74,25 +74,25 @@ fn filters_choose_the_clients_that_meet_all_of_them() {
         ("FLAGS N", "ab"),
         ("IDLE 1000", ""),
     ] {
-        let list = door.send(a, &format!("CLIENT LIST {filter}\r\n"));
+        let list = env.send(a, &format!("CLIENT LIST {filter}\r\n"));
         let names: String = list.split(' ').filter_map(|it| it.strip_prefix("name=")).collect();
         assert_eq!((&list[..1], &names[..]), ("$", expected), "{filter}");
     }
-    assert_eq!(door.send(a, "CLIENT KILL NOT-LIB-NAME py\r\n"), ":1\r\n");
+    assert_eq!(env.send(a, "CLIENT KILL NOT-LIB-NAME py\r\n"), ":1\r\n");
 }
 
 #[test]
 fn client_reply_skip_applies_to_one_command() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     let skip = "CLIENT REPLY SKIP\r\n";
-    let heard =
-        door.send(client, &format!("{skip}{skip}ECHO a\r\nECHO b\r\n{skip}NOSUCH\r\nECHO c\r\n"));
-    assert_eq!(heard, "$1\r\nb\r\n$1\r\nc\r\n");
+    let replies =
+        env.send(client, &format!("{skip}{skip}ECHO a\r\nECHO b\r\n{skip}NOSUCH\r\nECHO c\r\n"));
+    assert_eq!(replies, "$1\r\nb\r\n$1\r\nc\r\n");
 }
 
 #[test]
 fn only_the_default_user_exists_at_first() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     let secret = "a5".repeat(32);
     let cases: &[(&str, &str)] = &[
         ("WHOAMI", "$7\r\ndefault"),
@@ -107,15 +107,15 @@ fn only_the_default_user_exists_at_first() {
         ("LOG", "*0"),
         ("SETUSER x", "+OK"),
     ];
-    door.check_subcommands(client, "ACL", cases);
-    let inside = door.send(client, "ACL CAT dangerous\r\n");
+    env.check_subcommands(client, "ACL", cases);
+    let inside = env.send(client, "ACL CAT dangerous\r\n");
     assert!(inside.contains("client|kill") && !inside.contains("client|id"), "{inside}");
 }
 
 /// Nodes may have different addresses inside and outside a network.
 #[test]
 fn advertised_addresses_follow_the_clients_listener() {
-    let mut door = Harness::new(Faults::default());
+    let mut env = Harness::new(Faults::default());
     let mut view = spread_view();
     for (node, known) in &mut view.nodes {
         // Node 3 has only one address.
@@ -124,19 +124,19 @@ fn advertised_addresses_follow_the_clients_listener() {
             number => format!("in{number}:1,out{number}:2"),
         });
     }
-    door.gateway.update_view(view);
+    env.gateway.update_view(view);
     for (client, to, names) in [
         (1, "127.0.0.1:5000", ["in1", "in2", "in3"]),
         (2, "10.0.0.7:6380", ["out1", "out2", "in3"]),
         (3, "10.0.0.7:9", ["in1", "in2", "in3"]),
     ] {
         let (client, to) = (ConnectionId(client), to.parse().expect("an address"));
-        door.gateway.on_connect(client, (to, to), 0, door.now);
+        env.gateway.on_connect(client, (to, to), 0, env.now);
         for command in ["SLOTS", "SHARDS", "NODES"] {
-            let heard = door.send(client, &format!("CLUSTER {command}\r\n"));
-            assert!(names.iter().all(|name| heard.contains(name)), "{to}: {heard}");
+            let replies = env.send(client, &format!("CLUSTER {command}\r\n"));
+            assert!(names.iter().all(|name| replies.contains(name)), "{to}: {replies}");
         }
-        let moved = door.send(client, "GET bar\r\nGET hello\r\nGET foo\r\n");
+        let moved = env.send(client, "GET bar\r\nGET hello\r\nGET foo\r\n");
         assert!(moved.contains(&format!(" {}:", names[2])), "{to}: {moved}");
     }
 }

@@ -9,38 +9,38 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(smp: u16) -> Self {
-        let door = |core| Harness::for_core(core, smp, Faults::default());
-        Self { cores: (0..smp).map(door).collect() }
+        let harness = |core| Harness::for_core(core, smp, Faults::default());
+        Self { cores: (0..smp).map(harness).collect() }
     }
 
     /// Sends `text` as a client of `core`, runs until idle, and returns the replies.
     pub(super) fn send(&mut self, core: usize, client: ConnectionId, text: &str) -> String {
-        let door = &mut self.cores[core];
-        door.gateway.on_input(client, text.as_bytes(), door.now);
+        let env = &mut self.cores[core];
+        env.gateway.on_input(client, text.as_bytes(), env.now);
         self.run_until_idle();
         self.cores[core].take_replies(client)
     }
 
     pub(super) fn run_until_idle(&mut self) {
         loop {
-            let mut letters = Vec::new();
-            for (from, door) in (0_u16..).zip(&mut self.cores) {
-                door.drain_outputs();
-                letters.extend(door.core_messages.drain(..).map(|letter| (from, letter)));
+            let mut messages = Vec::new();
+            for (from, env) in (0_u16..).zip(&mut self.cores) {
+                env.drain_outputs();
+                messages.extend(env.core_messages.drain(..).map(|sent| (from, sent)));
             }
-            if letters.is_empty() {
+            if messages.is_empty() {
                 return;
             }
-            for (from, (to, message)) in letters {
-                let door = &mut self.cores[usize::from(to)];
-                door.gateway.on_message(from, message, door.now);
+            for (from, (to, message)) in messages {
+                let env = &mut self.cores[usize::from(to)];
+                env.gateway.on_message(from, message, env.now);
             }
         }
     }
 
     pub(super) fn advance_time(&mut self, span: Micros) {
-        for door in &mut self.cores {
-            door.tick_after(span);
+        for env in &mut self.cores {
+            env.tick_after(span);
         }
         self.run_until_idle();
     }
@@ -71,8 +71,8 @@ fn settings_and_statistics_are_node_wide() {
     let mut node = Node::new(2);
     let clients = [0, 1].map(|core| node.cores[core].connect(7));
     assert_eq!(node.send(0, clients[0], "CONFIG SET maxclients 77 timeout 5\r\n"), "+OK\r\n");
-    let told = node.send(1, clients[1], "CONFIG GET maxclients\r\n");
-    assert_eq!(told, "*2\r\n$10\r\nmaxclients\r\n$2\r\n77\r\n");
+    let reply = node.send(1, clients[1], "CONFIG GET maxclients\r\n");
+    assert_eq!(reply, "*2\r\n$10\r\nmaxclients\r\n$2\r\n77\r\n");
     for (core, client) in clients.into_iter().enumerate() {
         assert_eq!(node.send(core, client, "PING\r\nGET\r\nNOSUCH\r\n").matches("-ERR").count(), 2);
     }
@@ -106,8 +106,8 @@ fn monitor_shows_the_commands_of_every_core() {
                     +1.000000 [0 127.0.0.1:5000] \"AUTH\" \"(redacted)\" \"(redacted)\"\r\n";
     assert_eq!(seen, expected);
     let refused = "-ERR Replica can't interact with the keyspace\r\n";
-    let heard = node.send(0, watching, "GET k\r\nRESET\r\nGET k\r\n");
-    assert_eq!(heard, format!("{refused}+RESET\r\n$-1\r\n"));
+    let replies = node.send(0, watching, "GET k\r\nRESET\r\nGET k\r\n");
+    assert_eq!(replies, format!("{refused}+RESET\r\n$-1\r\n"));
     node.send(1, there, "PING\r\n");
     assert_eq!(node.cores[0].take_replies(watching), "");
 }
@@ -122,11 +122,11 @@ fn slow_commands_of_all_cores_are_one_log() {
     node.advance_time(Micros::from_secs(5));
     node.send(1, clients[1], "SET k v\r\n");
     node.send(1, clients[1], "CONFIG SET slowlog-log-slower-than -1\r\n");
-    let heard = node.send(0, clients[0], "SLOWLOG GET 2\r\n");
+    let replies = node.send(0, clients[0], "SLOWLOG GET 2\r\n");
     // The latest entry comes first. The commands that switched the log on and off are logged too.
     let expected = "*2\r\n*6\r\n:1\r\n:6\r\n:0\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n$14\r\n\
                     127.0.0.1:5000\r\n$0\r\n\r\n*6\r\n";
-    assert!(heard.starts_with(expected), "{heard}");
+    assert!(replies.starts_with(expected), "{replies}");
     assert_eq!(node.send(1, clients[1], "SLOWLOG LEN\r\n"), ":3\r\n");
     assert_eq!(node.send(1, clients[1], "SLOWLOG RESET\r\nSLOWLOG LEN\r\n"), "+OK\r\n:0\r\n");
 }
@@ -159,6 +159,6 @@ fn a_pause_of_writes_holds_transactions_back_that_write() {
     assert_eq!(node.send(0, other, "CLIENT PAUSE 1000 WRITE\r\n"), "+OK\r\n");
     assert_eq!(node.send(0, writer, "EXEC\r\n"), "");
     assert!(node.send(0, other, "INFO clients\r\n").contains("blocked_clients:1"));
-    let heard = node.send(0, other, "MULTI\r\nPING\r\nEXEC\r\n");
-    assert_eq!(heard, "+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n", "it changes nothing");
+    let replies = node.send(0, other, "MULTI\r\nPING\r\nEXEC\r\n");
+    assert_eq!(replies, "+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n", "it changes nothing");
 }

@@ -4,11 +4,11 @@ use super::*;
 
 /// Returns a gateway, a client that reads nothing, and the expected reply to `GET k`.
 fn harness_with_stuck_client() -> (Harness, ConnectionId, String) {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     let value = "v".repeat(4_000);
-    assert_eq!(door.send(client, &encode(&["SET", "k", &value])), "+OK\r\n");
-    door.unread_bytes.insert(client, 0);
-    (door, client, bulk(&value))
+    assert_eq!(env.send(client, &encode(&["SET", "k", &value])), "+OK\r\n");
+    env.unread_bytes.insert(client, 0);
+    (env, client, bulk(&value))
 }
 
 impl Harness {
@@ -50,56 +50,56 @@ fn padded_get(bytes: usize) -> String {
 
 #[test]
 fn reads_wait_until_the_client_consumes_replies() {
-    let (mut door, client, reply) = harness_with_stuck_client();
-    assert!(door.write(client, &padded_get(1_000).repeat(4_000), 1));
-    assert!(door.unread_bytes[&client] < 2 * MIB && door.gateway.cx.budget.used() < 5 * MIB);
-    door.gateway.input_ended(client, door.now);
-    assert!(door.read_all(client) == reply.repeat(4_000));
-    assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
+    let (mut env, client, reply) = harness_with_stuck_client();
+    assert!(env.write(client, &padded_get(1_000).repeat(4_000), 1));
+    assert!(env.unread_bytes[&client] < 2 * MIB && env.gateway.cx.budget.used() < 5 * MIB);
+    env.gateway.input_ended(client, env.now);
+    assert!(env.read_all(client) == reply.repeat(4_000));
+    assert_eq!((env.closed.len(), env.gateway.cx.budget.used()), (1, 0));
 }
 
 #[test]
 fn writes_go_on_because_their_replies_are_shorter() {
-    let (mut door, client, reply) = harness_with_stuck_client();
-    door.send(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
+    let (mut env, client, reply) = harness_with_stuck_client();
+    env.send(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
     let sets = encode(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
-    assert!(door.write(client, &("GET k\r\n".repeat(300) + &sets), 1));
-    assert!(door.gateway.cx.budget.used() < MIB, "they are executed, not kept");
-    assert!(door.read_all(client) == reply.repeat(300) + &"+OK\r\n".repeat(400));
+    assert!(env.write(client, &("GET k\r\n".repeat(300) + &sets), 1));
+    assert!(env.gateway.cx.budget.used() < MIB, "they are executed, not kept");
+    assert!(env.read_all(client) == reply.repeat(300) + &"+OK\r\n".repeat(400));
 }
 
 #[test]
 fn at_either_limit_a_client_that_reads_nothing_is_closed() {
     for is_budget in [false, true] {
-        let (mut door, client, _) = harness_with_stuck_client();
+        let (mut env, client, _) = harness_with_stuck_client();
         if is_budget {
-            door.limit_budget(2 * MIB);
+            env.limit_budget(2 * MIB);
         } else {
-            door.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
+            env.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
         }
-        assert!(!door.write(client, &padded_get(1_000).repeat(6_000), 5));
-        assert!(door.closed.is_empty() && door.gateway.cx.budget.used() < 3 * MIB);
-        door.advance_millis(6_000);
-        assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
+        assert!(!env.write(client, &padded_get(1_000).repeat(6_000), 5));
+        assert!(env.closed.is_empty() && env.gateway.cx.budget.used() < 3 * MIB);
+        env.advance_millis(6_000);
+        assert_eq!((env.closed.len(), env.gateway.cx.budget.used()), (1, 0));
     }
 }
 
 #[test]
 fn a_client_that_reads_is_slowed_down_and_never_closed() {
-    let (mut door, client, _) = harness_with_stuck_client();
-    door.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
+    let (mut env, client, _) = harness_with_stuck_client();
+    env.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
     let gets = padded_get(1_000).repeat(60);
     // The client first reads a little every 50 ms, and later every 5 s.
     for (millis, ahead_max) in [(50, MIB / 4), (5_000, 3 * MIB)] {
         for _ in 0..100 {
-            door.write(client, &gets, 0);
-            door.advance_millis(millis);
-            let untaken = door.unread_bytes[&client] - 1;
-            door.unread_bytes.insert(client, untaken);
-            door.gateway.set_unsent_bytes(client, untaken, door.now);
-            door.run_until_idle();
+            env.write(client, &gets, 0);
+            env.advance_millis(millis);
+            let unread = env.unread_bytes[&client] - 1;
+            env.unread_bytes.insert(client, unread);
+            env.gateway.set_unsent_bytes(client, unread, env.now);
+            env.run_until_idle();
         }
-        let ahead = door.gateway.cx.connections.get(client).expect("it is open").input.backlog();
-        assert!(door.paused == [client] && ahead < ahead_max, "{ahead} bytes");
+        let ahead = env.gateway.cx.connections.get(client).expect("it is open").input.backlog();
+        assert!(env.paused == [client] && ahead < ahead_max, "{ahead} bytes");
     }
 }

@@ -1,20 +1,20 @@
 //! Tests with a standalone-mode (plain) client and a cluster client on one gateway.
 
-use sunstar_wire::pubsub::{Audience, Kind, Request, ToBroker};
+use sunstar_wire::pubsub::{Kind, Recipients, Request, ToBroker};
 
 use super::*;
 
 /// Returns a gateway, a plain client and a cluster client. This node leads the group of `hello`, and node 3 that of `foo`.
 fn harness_with_clients() -> (Harness, ConnectionId, ConnectionId) {
-    let mut door = Harness::new(Faults::default());
-    door.gateway.update_view(spread_view());
-    let (plain, cluster) = (door.connect_plain(1), door.connect(2));
-    (door, plain, cluster)
+    let mut env = Harness::new(Faults::default());
+    env.gateway.update_view(spread_view());
+    let (plain, cluster) = (env.connect_plain(1), env.connect(2));
+    (env, plain, cluster)
 }
 
 #[test]
 fn each_client_is_answered_in_the_mode_of_its_listener() {
-    let (mut door, plain, cluster) = harness_with_clients();
+    let (mut env, plain, cluster) = harness_with_clients();
     for (command, to_plain, to_cluster) in [
         ("SET foo 1", "+OK", "-MOVED 12182 h3:6373"),
         ("RESET\r\nGET foo", "$1\r\n1", "-MOVED"),
@@ -30,34 +30,34 @@ fn each_client_is_answered_in_the_mode_of_its_listener() {
         ("SSUBSCRIBE foo hello", "ssubscribe", "-CROSSSLOT"),
     ] {
         for (client, expected) in [(plain, to_plain), (cluster, to_cluster)] {
-            door.check_contains(client, &format!("{command}\r\n"), expected);
+            env.check_contains(client, &format!("{command}\r\n"), expected);
         }
     }
 }
 
 #[test]
 fn stopping_node_rejects_only_clients_it_cannot_redirect() {
-    let (mut door, plain, cluster) = harness_with_clients();
-    door.gateway.begin_shutdown();
-    door.check_prefix(plain, "GET foo\r\n", "-LOADING");
-    door.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
+    let (mut env, plain, cluster) = harness_with_clients();
+    env.gateway.begin_shutdown();
+    env.check_prefix(plain, "GET foo\r\n", "-LOADING");
+    env.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
 }
 
 #[test]
 fn a_wildcard_listener_takes_no_clients_of_the_other_ip_version() {
-    let (mut door, ..) = harness_with_clients();
+    let (mut env, ..) = harness_with_clients();
     let (client, to) = (ConnectionId(3), "[::1]:6380".parse().expect("an address"));
-    door.gateway.add_plain_listener(to);
-    door.gateway.on_connect(client, (to, to), 0, door.now);
-    door.check(client, "SET foo 1", "+OK");
+    env.gateway.add_plain_listener(to);
+    env.gateway.on_connect(client, (to, to), 0, env.now);
+    env.check(client, "SET foo 1", "+OK");
 }
 
 #[test]
 fn a_cluster_client_gets_only_the_events_of_this_nodes_keys() {
-    let (mut door, plain, cluster) = harness_with_clients();
-    door.check(cluster, "CONFIG SET notify-keyspace-events KEA", "+OK");
+    let (mut env, plain, cluster) = harness_with_clients();
+    env.check(cluster, "CONFIG SET notify-keyspace-events KEA", "+OK");
     for client in [plain, cluster] {
-        door.send(client, "PSUBSCRIBE *\r\n");
+        env.send(client, "PSUBSCRIBE *\r\n");
     }
     for (channel, message, is_for_both) in [
         ("__keyspace@0__:hello", "set", true),
@@ -66,42 +66,42 @@ fn a_cluster_client_gets_only_the_events_of_this_nodes_keys() {
         ("__keyevent@12__:del", "foo", false),
         ("news", "foo", true),
     ] {
-        door.serve(Request::Publish(Kind::Channel, channel.as_bytes(), message.as_bytes()));
-        let heard = [plain, cluster].map(|client| door.take_replies(client).contains(channel));
-        assert_eq!(heard, [true, is_for_both], "{channel} {message}");
+        env.serve(Request::Publish(Kind::Channel, channel.as_bytes(), message.as_bytes()));
+        let received = [plain, cluster].map(|client| env.take_replies(client).contains(channel));
+        assert_eq!(received, [true, is_for_both], "{channel} {message}");
     }
 }
 
 #[test]
 fn plain_subscribers_of_a_shard_channel_need_no_replica() {
-    let (mut door, plain, cluster) = harness_with_clients();
+    let (mut env, plain, cluster) = harness_with_clients();
     for client in [plain, cluster] {
-        door.send(client, "SSUBSCRIBE foo\r\n");
+        env.send(client, "SSUBSCRIBE foo\r\n");
     }
-    door.leave_third_group(door.gateway.view().clone());
-    door.serve(Request::Publish(Kind::Shard, b"foo", b"x"));
-    door.check(plain, "", "*3 smessage foo x");
-    door.check(cluster, "", "*3 sunsubscribe foo :0");
+    env.leave_third_group(env.gateway.view().clone());
+    env.serve(Request::Publish(Kind::Shard, b"foo", b"x"));
+    env.check(plain, "", "*3 smessage foo x");
+    env.check(cluster, "", "*3 sunsubscribe foo :0");
 
-    door.gateway.on_input(cluster, b"SPUBLISH hello x\r\n", door.now);
-    let audience = std::iter::from_fn(|| door.gateway.poll()).find_map(|output| match output {
-        Output::PubSub(ToBroker::Submit(_, audience, _)) => Some(audience),
+    env.gateway.on_input(cluster, b"SPUBLISH hello x\r\n", env.now);
+    let recipients = std::iter::from_fn(|| env.gateway.poll()).find_map(|output| match output {
+        Output::PubSub(ToBroker::Submit(_, recipients, _)) => Some(recipients),
         _ => None,
     });
-    assert_eq!(audience, Some(Audience::Cluster));
+    assert_eq!(recipients, Some(Recipients::Cluster));
 }
 
 /// A client that knew only the master could not find another node after the master fails.
 #[test]
 fn leaders_of_groups_without_slots_are_replicas() {
-    let (mut door, _, cluster) = harness_with_clients();
-    let mut gathered = door.gateway.view().clone();
+    let (mut env, _, cluster) = harness_with_clients();
+    let mut gathered = env.gateway.view().clone();
     let mut map = ShardMap::initial(gathered.map.nodes.clone(), 1).expect("three nodes");
     map.groups.clone_from(&gathered.map.groups);
     gathered.map = Rc::new(map);
-    door.gateway.update_view(gathered);
-    let slots = door.send(cluster, "CLUSTER SLOTS\r\n");
+    env.gateway.update_view(gathered);
+    let slots = env.send(cluster, "CLUSTER SLOTS\r\n");
     assert!(slots.starts_with("*1\r\n*5\r\n:0\r\n:16383\r\n*4\r\n$2\r\nh1\r\n"), "{slots}");
-    let shards = door.send(cluster, "CLUSTER SHARDS\r\n");
+    let shards = env.send(cluster, "CLUSTER SHARDS\r\n");
     assert_eq!(["master\r", "replica\r"].map(|role| shards.matches(role).count()), [1, 2]);
 }

@@ -9,50 +9,50 @@ fn slow_match() -> [String; 2] {
 
 #[test]
 fn a_subscriber_with_a_slow_pattern_is_closed_alone() {
-    let (mut door, [greedy, modest, publisher]) = Harness::with_clients();
+    let (mut env, [greedy, modest, publisher]) = Harness::with_clients();
     let [pattern, channel] = slow_match();
-    door.send(greedy, &encode(&["PSUBSCRIBE", &pattern]));
-    door.send(modest, "PSUBSCRIBE a*\r\n");
-    assert_eq!(door.send(publisher, &encode(&["PUBLISH", &channel, "m"])), ":1\r\n");
-    assert!(door.take_replies(modest).contains("pmessage"));
-    assert_eq!(door.closed, [greedy]);
+    env.send(greedy, &encode(&["PSUBSCRIBE", &pattern]));
+    env.send(modest, "PSUBSCRIBE a*\r\n");
+    assert_eq!(env.send(publisher, &encode(&["PUBLISH", &channel, "m"])), ":1\r\n");
+    assert!(env.take_replies(modest).contains("pmessage"));
+    assert_eq!(env.closed, [greedy]);
 }
 
 #[test]
 fn a_listing_with_a_slow_pattern_is_rejected() {
-    let (mut door, [client, subscriber, _]) = Harness::with_clients();
+    let (mut env, [client, subscriber, _]) = Harness::with_clients();
     let [pattern, channel] = slow_match();
-    door.send(subscriber, &encode(&["SUBSCRIBE", &channel]));
+    env.send(subscriber, &encode(&["SUBSCRIBE", &channel]));
     let stars = "*".repeat(1 << 20);
     for words in [
         &["PUBSUB", "CHANNELS", &pattern][..],
         &["CONFIG", "GET", &format!("{stars}#")[2..], &format!("{stars}%")[2..], &stars],
         &["COMMAND", "LIST", "FILTERBY", "PATTERN", &stars],
     ] {
-        let heard = door.send(client, &encode(words));
-        assert!(heard.starts_with("-ERR") && heard.contains("takes too long"), "{heard:.99}");
+        let replies = env.send(client, &encode(words));
+        assert!(replies.starts_with("-ERR") && replies.contains("takes too long"), "{replies:.99}");
     }
 }
 
 #[test]
 fn a_command_is_rejected_if_its_acl_patterns_are_too_slow() {
-    let (mut door, [client, _, _]) = Harness::with_clients();
+    let (mut env, [client, _, _]) = Harness::with_clients();
     let [pattern, channel] = slow_match();
     let rule = format!("&{pattern}");
-    door.send(client, &encode(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &rule]));
-    assert_eq!(door.send(client, "AUTH u pw\r\n"), "+OK\r\n");
-    let heard = door.send(client, &encode(&["PUBLISH", &channel, "m"]));
-    assert!(heard.starts_with("-NOPERM") && heard.contains("take too long"), "{heard}");
+    env.send(client, &encode(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &rule]));
+    assert_eq!(env.send(client, "AUTH u pw\r\n"), "+OK\r\n");
+    let replies = env.send(client, &encode(&["PUBLISH", &channel, "m"]));
+    assert!(replies.starts_with("-NOPERM") && replies.contains("take too long"), "{replies}");
 }
 
 #[test]
 fn very_many_prefixes_are_tracked_unless_two_overlap() {
-    let (mut door, [client, _, _]) = Harness::with_clients();
+    let (mut env, [client, _, _]) = Harness::with_clients();
     let mut track = |prefixes: &[&str]| {
         let options = prefixes.iter().flat_map(|prefix| ["PREFIX", prefix]);
         let words: Vec<_> =
             ["CLIENT", "TRACKING", "ON", "BCAST"].into_iter().chain(options).collect();
-        door.send(client, &encode(&words))
+        env.send(client, &encode(&words))
     };
     let error = track(&["z", "abc", "b", "ab", "a"]);
     assert!(error.contains("'abc' overlaps with another provided prefix 'ab'"));

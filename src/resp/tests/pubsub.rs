@@ -37,8 +37,8 @@ impl Harness {
     /// Sends `;`-separated commands, and checks all output that the client has received since the last check.
     #[track_caller]
     pub(super) fn check(&mut self, client: ConnectionId, commands: &str, expected: &str) {
-        let heard = self.send(client, &format!("{commands};").replace(';', "\r\n"));
-        assert_eq!(one_line(&heard), expected);
+        let replies = self.send(client, &format!("{commands};").replace(';', "\r\n"));
+        assert_eq!(one_line(&replies), expected);
     }
 }
 
@@ -47,126 +47,126 @@ const fn batch_id(number: u64) -> BatchId {
 }
 
 /// Joins RESP output into one line, without the lengths of bulk strings.
-fn one_line(heard: &str) -> String {
-    heard.lines().filter(|it| !it.starts_with('$') || *it == "$-1").collect::<Vec<_>>().join(" ")
+fn one_line(replies: &str) -> String {
+    replies.lines().filter(|it| !it.starts_with('$') || *it == "$-1").collect::<Vec<_>>().join(" ")
 }
 
 #[test]
 fn channels_patterns_and_shard_channels_are_independent() {
-    let (mut door, [client, other]) = Harness::with_clients();
-    door.check(client, "SUBSCRIBE a a", "*3 subscribe a :1 *3 subscribe a :1");
-    door.check(client, "PSUBSCRIBE a*;SSUBSCRIBE a", "*3 psubscribe a* :2 *3 ssubscribe a :1");
-    door.check(other, "PUBLISH a 1;PUBLISH b 2;SPUBLISH a 3", ":2 :0 :1");
-    door.check(client, "PING x", "*3 message a 1 *4 pmessage a* a 1 *3 smessage a 3 *2 pong x");
-    door.check(other, "PUBSUB CHANNELS;PUBSUB NUMPAT;PUBSUB NUMSUB a b", "*1 a :1 *4 a :1 b :0");
-    let told = door.send(other, "CLIENT LIST TYPE pubsub\r\nINFO\r\n");
+    let (mut env, [client, other]) = Harness::with_clients();
+    env.check(client, "SUBSCRIBE a a", "*3 subscribe a :1 *3 subscribe a :1");
+    env.check(client, "PSUBSCRIBE a*;SSUBSCRIBE a", "*3 psubscribe a* :2 *3 ssubscribe a :1");
+    env.check(other, "PUBLISH a 1;PUBLISH b 2;SPUBLISH a 3", ":2 :0 :1");
+    env.check(client, "PING x", "*3 message a 1 *4 pmessage a* a 1 *3 smessage a 3 *2 pong x");
+    env.check(other, "PUBSUB CHANNELS;PUBSUB NUMPAT;PUBSUB NUMSUB a b", "*1 a :1 *4 a :1 b :0");
+    let reply = env.send(other, "CLIENT LIST TYPE pubsub\r\nINFO\r\n");
     for part in ["flags=P db=0 sub=1 psub=1 ssub=1", "pubsub_clients:1", "pubsubshard_channels:1"] {
-        assert!(told.contains(part) && !told.contains("flags=N"), "{part}: {told}");
+        assert!(reply.contains(part) && !reply.contains("flags=N"), "{part}: {reply}");
     }
-    door.check_prefix(client, "GET k\r\n", "-ERR Can't execute 'get': only");
-    door.check(client, "UNSUBSCRIBE;UNSUBSCRIBE", "*3 unsubscribe a :1 *3 unsubscribe $-1 :1");
-    door.check(client, "RESET;PUBLISH a 4;SUBSCRIBE b", "+RESET :0 *3 subscribe b :1");
-    door.check(other, "CLIENT KILL TYPE pubsub", ":1");
-    door.check(other, "PUBSUB CHANNELS;PUBSUB SHARDCHANNELS", "*0 *0");
+    env.check_prefix(client, "GET k\r\n", "-ERR Can't execute 'get': only");
+    env.check(client, "UNSUBSCRIBE;UNSUBSCRIBE", "*3 unsubscribe a :1 *3 unsubscribe $-1 :1");
+    env.check(client, "RESET;PUBLISH a 4;SUBSCRIBE b", "+RESET :0 *3 subscribe b :1");
+    env.check(other, "CLIENT KILL TYPE pubsub", ":1");
+    env.check(other, "PUBSUB CHANNELS;PUBSUB SHARDCHANNELS", "*0 *0");
 }
 
 #[test]
 fn a_message_never_splits_the_reply_to_exec() {
-    let (mut door, [client, _]) = Harness::with_clients();
-    door.send(client, "HELLO 3\r\nSUBSCRIBE a\r\nMULTI\r\nPUBLISH a 1\r\nPING\r\n");
-    door.check(client, "EXEC;PUBLISH a 2", "*2 :1 +PONG >3 message a 1 :1 >3 message a 2");
+    let (mut env, [client, _]) = Harness::with_clients();
+    env.send(client, "HELLO 3\r\nSUBSCRIBE a\r\nMULTI\r\nPUBLISH a 1\r\nPING\r\n");
+    env.check(client, "EXEC;PUBLISH a 2", "*2 :1 +PONG >3 message a 1 :1 >3 message a 2");
 }
 
 #[test]
 fn a_message_waits_for_the_writes_before_it() {
-    let (mut door, [client, other]) = Harness::with_clients();
-    door.check(client, "SET k 0;SUBSCRIBE a", "+OK *3 subscribe a :1");
-    door.is_partitioned = true;
-    door.check(other, "SET k 1;PUBLISH a done", "");
-    door.check(client, "", "");
-    door.heal_partition();
-    door.check(client, "", "*3 message a done");
+    let (mut env, [client, other]) = Harness::with_clients();
+    env.check(client, "SET k 0;SUBSCRIBE a", "+OK *3 subscribe a :1");
+    env.is_partitioned = true;
+    env.check(other, "SET k 1;PUBLISH a done", "");
+    env.check(client, "", "");
+    env.heal_partition();
+    env.check(client, "", "*3 message a done");
 }
 
 #[test]
 fn a_slow_subscriber_is_closed_and_a_silent_one_is_not() {
-    let (mut door, [client, other]) = Harness::with_clients();
-    door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 50 0 0' timeout 1", "+OK");
-    door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
-    door.unread_bytes.insert(client, 0);
+    let (mut env, [client, other]) = Harness::with_clients();
+    env.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 50 0 0' timeout 1", "+OK");
+    env.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
+    env.unread_bytes.insert(client, 0);
     let commands = "PUBLISH a 1;PUBLISH a 2;PUBLISH a 3;SUBSCRIBE b";
-    door.check(other, commands, ":1 :1 :0 *3 subscribe b :1");
-    door.gateway.tick(door.now + Micros::from_secs(5));
-    door.drain_outputs();
-    assert_eq!(door.closed, [client]);
+    env.check(other, commands, ":1 :1 :0 *3 subscribe b :1");
+    env.gateway.tick(env.now + Micros::from_secs(5));
+    env.drain_outputs();
+    assert_eq!(env.closed, [client]);
 }
 
 #[test]
 fn a_message_loss_closes_only_earlier_subscribers() {
-    let (mut door, [early, late]) = Harness::with_clients();
+    let (mut env, [early, late]) = Harness::with_clients();
     for client in [early, late] {
-        door.send(client, "SUBSCRIBE a\r\n");
-        door.now = door.now + Micros(10);
+        env.send(client, "SUBSCRIBE a\r\n");
+        env.now = env.now + Micros(10);
     }
-    door.serve(Request::MessagesLost(Micros(15)));
-    assert_eq!(door.closed, [early]);
+    env.serve(Request::MessagesLost(Micros(15)));
+    assert_eq!(env.closed, [early]);
 }
 
 #[test]
 fn pieces_of_several_messages_are_put_together() {
-    let (mut door, [client, _]) = Harness::with_clients();
-    door.send(client, "SUBSCRIBE a\r\nPSUBSCRIBE b*\r\n");
+    let (mut env, [client, _]) = Harness::with_clients();
+    env.send(client, "SUBSCRIBE a\r\nPSUBSCRIBE b*\r\n");
     for (number, channel) in [(1, b"a"), (2, b"b"), (3, b"c")] {
-        door.serve(Request::Begin(batch_id(number), Kind::Channel, channel, 4));
-        door.serve(Request::Chunk(batch_id(number), 0, &channel.repeat(3)));
+        env.serve(Request::Begin(batch_id(number), Kind::Channel, channel, 4));
+        env.serve(Request::Chunk(batch_id(number), 0, &channel.repeat(3)));
     }
-    door.check(client, "", "");
+    env.check(client, "", "");
     for number in [3, 2, 1, 1] {
-        door.serve(Request::Chunk(batch_id(number), 3, b"!"));
+        env.serve(Request::Chunk(batch_id(number), 3, b"!"));
     }
-    door.check(client, "", "*4 pmessage b* b bbb! *3 message a aaa!");
+    env.check(client, "", "*4 pmessage b* b bbb! *3 message a aaa!");
 }
 
 #[test]
 fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
     for (length, offset, wait) in [(101, 99, 0), (100, 98, 0), (100, 99, 30)] {
-        let (mut door, [client, other]) = Harness::with_clients();
-        door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 100 0 0'", "+OK");
-        door.send(other, "SUBSCRIBE b\r\n");
-        door.send(client, "SUBSCRIBE a\r\n");
-        door.serve(Request::Begin(batch_id(1), Kind::Channel, b"a", length));
-        door.serve(Request::Chunk(batch_id(1), 0, &[0; 99]));
-        door.gateway.tick(door.now + Micros::from_secs(wait));
-        door.drain_outputs();
-        assert_eq!(door.closed.len(), usize::from(wait > 0));
-        door.serve(Request::Chunk(batch_id(1), offset, b"!!"));
-        assert_eq!(door.closed, [client]);
+        let (mut env, [client, other]) = Harness::with_clients();
+        env.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 100 0 0'", "+OK");
+        env.send(other, "SUBSCRIBE b\r\n");
+        env.send(client, "SUBSCRIBE a\r\n");
+        env.serve(Request::Begin(batch_id(1), Kind::Channel, b"a", length));
+        env.serve(Request::Chunk(batch_id(1), 0, &[0; 99]));
+        env.gateway.tick(env.now + Micros::from_secs(wait));
+        env.drain_outputs();
+        assert_eq!(env.closed.len(), usize::from(wait > 0));
+        env.serve(Request::Chunk(batch_id(1), offset, b"!!"));
+        assert_eq!(env.closed, [client]);
     }
 }
 
 #[test]
 fn shard_channels_follow_their_slot() {
-    let (mut door, [client, _]) = Harness::with_clients();
-    door.check_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
-    door.send(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
-    door.leave_third_group(spread_view());
-    door.check(client, "SSUBSCRIBE foo", "*3 sunsubscribe foo :1 -MOVED 12182 h3:6373");
+    let (mut env, [client, _]) = Harness::with_clients();
+    env.check_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
+    env.send(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
+    env.leave_third_group(spread_view());
+    env.check(client, "SSUBSCRIBE foo", "*3 sunsubscribe foo :1 -MOVED 12182 h3:6373");
 }
 
 #[test]
 fn subscriptions_need_permission_and_end_when_it_is_revoked() {
-    let (mut door, [client, admin]) = Harness::with_clients();
-    door.check(admin, "ACL SETUSER u on nopass ~* +@all &a* &b", "+OK");
-    door.check(client, "AUTH u x;PUBLISH ab c", "+OK :0");
+    let (mut env, [client, admin]) = Harness::with_clients();
+    env.check(admin, "ACL SETUSER u on nopass ~* +@all &a* &b", "+OK");
+    env.check(client, "AUTH u x;PUBLISH ab c", "+OK :0");
     for command in
         ["PUBLISH c a", "SPUBLISH c a", "SUBSCRIBE a c", "SSUBSCRIBE c", "PSUBSCRIBE ab*"]
     {
-        door.check(client, command, "-NOPERM No permissions to access a channel");
+        env.check(client, command, "-NOPERM No permissions to access a channel");
     }
-    door.check(client, "PSUBSCRIBE a*", "*3 psubscribe a* :1");
-    door.check(admin, "ACL SETUSER u resetchannels &a*;PUBLISH a 1", "+OK :1");
-    door.check(admin, "ACL SETUSER u resetchannels &a;PUBLISH a 2", "+OK :0");
-    assert_eq!(door.closed, [client]);
+    env.check(client, "PSUBSCRIBE a*", "*3 psubscribe a* :1");
+    env.check(admin, "ACL SETUSER u resetchannels &a*;PUBLISH a 1", "+OK :1");
+    env.check(admin, "ACL SETUSER u resetchannels &a;PUBLISH a 2", "+OK :0");
+    assert_eq!(env.closed, [client]);
 }
 
 #[test]
@@ -196,9 +196,9 @@ fn invalidations_are_redirected_within_and_between_cores() {
 }
 
 /// Drains the gateway's broker requests, which must all announce subscription filters. Returns their tickets and filters.
-fn take_announced_filters(door: &mut Harness) -> Vec<(u64, ChannelFilter)> {
+fn take_announced_filters(env: &mut Harness) -> Vec<(u64, ChannelFilter)> {
     let mut all = Vec::new();
-    while let Some(output) = door.gateway.poll() {
+    while let Some(output) = env.gateway.poll() {
         assert!(!matches!(output, Output::Send { .. }), "{output:?}");
         if let Output::PubSub(ToBroker::Submit(ticket, _, batch)) = output {
             let Some(Request::SetFilter(_, bits)) = batch.requests().next() else {
@@ -212,27 +212,27 @@ fn take_announced_filters(door: &mut Harness) -> Vec<(u64, ChannelFilter)> {
 
 #[test]
 fn a_subscription_is_confirmed_once_the_brokers_know_it() {
-    let mut door = Harness::for_core(1, 2, Faults::default());
-    let (client, other) = (door.connect(1), door.connect(2));
-    door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
-    let unheard = Request::Publish(Kind::Channel, b"b", b"x");
-    let batch = [unheard; 100].into_iter().collect();
-    door.gateway.on_broker_message(ToGateway::ServeBatch(batch_id(0), batch), door.now);
+    let mut env = Harness::for_core(1, 2, Faults::default());
+    let (client, other) = (env.connect(1), env.connect(2));
+    env.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
+    let unmatched = Request::Publish(Kind::Channel, b"b", b"x");
+    let batch = [unmatched; 100].into_iter().collect();
+    env.gateway.on_broker_message(ToGateway::ServeBatch(batch_id(0), batch), env.now);
     let mut interest = ChannelFilter::NONE;
     interest.insert(ChannelFilter::bit_of(Kind::Channel, b"a"));
-    assert_eq!(take_announced_filters(&mut door), [(1, interest.clone())]);
+    assert_eq!(take_announced_filters(&mut env), [(1, interest.clone())]);
 
-    door.gateway.on_input(client, b"SUBSCRIBE b\r\nPING\r\n", door.now);
-    door.gateway.on_input(other, b"SUBSCRIBE b\r\n", door.now);
+    env.gateway.on_input(client, b"SUBSCRIBE b\r\nPING\r\n", env.now);
+    env.gateway.on_input(other, b"SUBSCRIBE b\r\n", env.now);
     interest.insert(ChannelFilter::bit_of(Kind::Channel, b"b"));
-    assert_eq!(take_announced_filters(&mut door), [(2, interest.clone()), (3, interest)]);
-    door.serve(unheard);
-    assert_eq!(door.take_replies(client), "");
-    door.gateway.on_close(other);
+    assert_eq!(take_announced_filters(&mut env), [(2, interest.clone()), (3, interest)]);
+    env.serve(unmatched);
+    assert_eq!(env.take_replies(client), "");
+    env.gateway.on_close(other);
     for ticket in 1..=3 {
-        door.gateway.on_broker_message(ToGateway::BatchDone(ticket, Vec::new()), door.now);
+        env.gateway.on_broker_message(ToGateway::BatchDone(ticket, Vec::new()), env.now);
     }
-    door.check(client, "RESET", "*3 subscribe b :2 *3 message b x *2 pong  +RESET");
+    env.check(client, "RESET", "*3 subscribe b :2 *3 message b x *2 pong  +RESET");
     let commands = "MULTI;SUBSCRIBE c;PUBLISH c y;EXEC";
-    door.check(client, commands, "+OK +QUEUED +QUEUED *2 *3 subscribe c :1 :1 *3 message c y");
+    env.check(client, commands, "+OK +QUEUED +QUEUED *2 *3 subscribe c :1 :1 *3 message c y");
 }

@@ -8,47 +8,47 @@ use super::{Harness, NodeStats, View};
 
 #[test]
 fn keepalive_and_log_level_default_to_the_nodes_settings() {
-    let (mut door, client) = Harness::with_client();
-    door.gateway.preset_log_level(LevelFilter::ERROR);
-    door.check(client, "CONFIG GET loglevel", "*2 loglevel warning");
-    assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (300, None));
-    door.check(client, "CONFIG SET loglevel NOTICE tcp-keepalive 60", "+OK");
-    door.gateway.preset_log_level(LevelFilter::ERROR);
-    door.check(client, "CONFIG GET loglevel tcp-keepalive", "*4 loglevel notice tcp-keepalive 60");
-    assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (60, Some("info")));
-    door.check_contains(client, "CONFIG SET loglevel info\r\n", "one of the following: debug");
+    let (mut env, client) = Harness::with_client();
+    env.gateway.preset_log_level(LevelFilter::ERROR);
+    env.check(client, "CONFIG GET loglevel", "*2 loglevel warning");
+    assert_eq!((env.gateway.keepalive_seconds(), env.gateway.log_filter()), (300, None));
+    env.check(client, "CONFIG SET loglevel NOTICE tcp-keepalive 60", "+OK");
+    env.gateway.preset_log_level(LevelFilter::ERROR);
+    env.check(client, "CONFIG GET loglevel tcp-keepalive", "*4 loglevel notice tcp-keepalive 60");
+    assert_eq!((env.gateway.keepalive_seconds(), env.gateway.log_filter()), (60, Some("info")));
+    env.check_contains(client, "CONFIG SET loglevel info\r\n", "one of the following: debug");
 }
 
 #[test]
 fn min_replicas_to_write_is_limited_to_the_quorum() {
-    let (mut door, client) = Harness::with_client();
-    door.check_contains(client, "CONFIG SET min-replicas-to-write 2\r\n", "at most 1,");
-    door.check(client, "CONFIG SET min-slaves-to-write 1 min-slaves-max-lag 5", "+OK");
-    door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 1");
-    let mut view = door.gateway.view().clone();
+    let (mut env, client) = Harness::with_client();
+    env.check_contains(client, "CONFIG SET min-replicas-to-write 2\r\n", "at most 1,");
+    env.check(client, "CONFIG SET min-slaves-to-write 1 min-slaves-max-lag 5", "+OK");
+    env.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 1");
+    let mut view = env.gateway.view().clone();
     std::rc::Rc::make_mut(&mut view.map).groups[1].members.truncate(1);
-    door.gateway.update_view(view);
-    door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 0");
+    env.gateway.update_view(view);
+    env.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 0");
 }
 
 #[test]
 fn settings_that_older_nodes_ignore_need_the_upgrade() {
-    let (mut door, client) = Harness::with_client();
-    door.gateway.set_version(ClusterVersion::FIFTH);
+    let (mut env, client) = Harness::with_client();
+    env.gateway.set_version(ClusterVersion::FIFTH);
     let commands = "CONFIG SET min-replicas-to-write 0 acl-pubsub-default resetchannels";
-    door.check(client, commands, "+OK");
+    env.check(client, commands, "+OK");
     for setting in ["min-replicas-to-write 1", "acl-pubsub-default allchannels"] {
-        let reply = door.send(client, &format!("CONFIG SET {setting}\r\n"));
+        let reply = env.send(client, &format!("CONFIG SET {setting}\r\n"));
         assert!(reply.contains("needs cluster version 6"), "{reply}");
     }
-    assert!(door.gateway.cx.stored.is_empty());
+    assert!(env.gateway.cx.stored.is_empty());
 }
 
 #[test]
 fn settings_are_changed_all_or_none() {
-    let (mut door, client) = Harness::with_client();
-    let failed = |name: &str, why: &str| {
-        format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
+    let (mut env, client) = Harness::with_client();
+    let failed = |name: &str, reason: &str| {
+        format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
     };
     let no_number = "argument couldn't be parsed into an integer";
     let limits = "client-output-buffer-limit";
@@ -66,45 +66,45 @@ fn settings_are_changed_all_or_none() {
         ("timeout 5 foo 1", "-ERR Unknown option or number of arguments for CONFIG SET - 'foo'"),
         ("appendonly yes", "+OK"),
     ];
-    door.check_subcommands(client, "CONFIG SET", cases);
-    let told = door.send(client, "CONFIG GET timeout client-output*\r\n");
-    assert!(told.contains("pubsub 33554432 8388608 60\r\n"), "{told}");
-    assert!(told.ends_with("$7\r\ntimeout\r\n$1\r\n0\r\n"), "{told}");
+    env.check_subcommands(client, "CONFIG SET", cases);
+    let reply = env.send(client, "CONFIG GET timeout client-output*\r\n");
+    assert!(reply.contains("pubsub 33554432 8388608 60\r\n"), "{reply}");
+    assert!(reply.ends_with("$7\r\ntimeout\r\n$1\r\n0\r\n"), "{reply}");
 }
 
 /// The time that clients wait during an outage shows in the latency statistics.
 #[test]
 fn latencies_include_the_time_that_clients_waited() {
-    let (mut door, client) = Harness::with_client();
-    door.send(client, "SET k 1\r\nCONFIG SET latency-monitor-threshold 50\r\nCONFIG RESETSTAT\r\n");
-    door.is_partitioned = true;
-    door.send(client, "APPEND k \"a b\"\r\nSET k 2\r\n");
-    door.now = door.now + Micros::from_millis(120);
-    door.heal_partition();
-    assert_eq!(door.take_replies(client), ":4\r\n+OK\r\n");
-    let latest = door.send(client, "LATENCY LATEST\r\n");
+    let (mut env, client) = Harness::with_client();
+    env.send(client, "SET k 1\r\nCONFIG SET latency-monitor-threshold 50\r\nCONFIG RESETSTAT\r\n");
+    env.is_partitioned = true;
+    env.send(client, "APPEND k \"a b\"\r\nSET k 2\r\n");
+    env.now = env.now + Micros::from_millis(120);
+    env.heal_partition();
+    assert_eq!(env.take_replies(client), ":4\r\n+OK\r\n");
+    let latest = env.send(client, "LATENCY LATEST\r\n");
     let event = |name: &str| format!("*4\r\n${}\r\n{name}\r\n:1\r\n:120\r\n:120\r\n", name.len());
     assert_eq!(latest, format!("*2\r\n{}{}", event("command"), event("fast-command")));
-    assert_eq!(door.send(client, "LATENCY HISTORY command\r\n"), "*1\r\n*2\r\n:1\r\n:120\r\n");
-    let graph = door.send(client, "LATENCY GRAPH command\r\n");
+    assert_eq!(env.send(client, "LATENCY HISTORY command\r\n"), "*1\r\n*2\r\n:1\r\n:120\r\n");
+    let graph = env.send(client, "LATENCY GRAPH command\r\n");
     let head = "command - high 120 ms, low 120 ms (all time high 120 ms)\n-----";
     assert!(graph.contains(head) && graph.ends_with("\n_\n \n0\ns\n\r\n"), "{graph}");
     let none = "-ERR No samples available for event 'nosuch'\r\n";
-    assert_eq!(door.send(client, "LATENCY GRAPH nosuch\r\n"), none);
-    let histogram = door.send(client, "LATENCY HISTOGRAM append nosuch\r\n");
+    assert_eq!(env.send(client, "LATENCY GRAPH nosuch\r\n"), none);
+    let histogram = env.send(client, "LATENCY HISTOGRAM append nosuch\r\n");
     let expected = "*2\r\n$6\r\nappend\r\n*4\r\n$5\r\ncalls\r\n:1\r\n$14\r\nhistogram_usec\r\n*2\r\n\
                     :131072\r\n:1\r\n";
     assert_eq!(histogram, expected);
-    let slow = door.send(client, "SLOWLOG GET 1\r\n");
+    let slow = env.send(client, "SLOWLOG GET 1\r\n");
     assert!(slow.contains(":120000\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\n2\r\n"), "{slow}");
-    assert_eq!(door.send(client, "LATENCY RESET command\r\nLATENCY RESET\r\n"), ":1\r\n:1\r\n");
-    door.check_contains(client, "LATENCY DOCTOR\r\n", "No command took 50 ms or more");
+    assert_eq!(env.send(client, "LATENCY RESET command\r\nLATENCY RESET\r\n"), ":1\r\n:1\r\n");
+    env.check_contains(client, "LATENCY DOCTOR\r\n", "No command took 50 ms or more");
 }
 
 #[test]
 fn commands_and_subcommands_are_described_alike() {
-    let (mut door, client) = Harness::with_client();
-    for (said, heard) in [
+    let (mut env, client) = Harness::with_client();
+    for (input, expected) in [
         (
             "INFO config|get",
             "*1\r\n*10\r\n$10\r\nconfig|get\r\n:-3\r\n*4\r\n+admin\r\n+noscript\r\n+loading\r\n+stale\r\n\
@@ -119,7 +119,7 @@ fn commands_and_subcommands_are_described_alike() {
         ("GETKEYS nosuch a", "-ERR Invalid command specified\r\n"),
         ("GETKEYSANDFLAGS GET a", "*1\r\n*2\r\n$1\r\na\r\n*2\r\n+RO\r\n+access\r\n"),
     ] {
-        door.check_prefix(client, &format!("COMMAND {said}\r\n"), heard);
+        env.check_prefix(client, &format!("COMMAND {input}\r\n"), expected);
     }
 }
 
@@ -127,7 +127,7 @@ fn commands_and_subcommands_are_described_alike() {
 #[test]
 fn the_keys_of_malformed_commands_are_those_that_redis_names() {
     const INVALID_ARGS: &str = "-ERR Invalid arguments specified for command";
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     for (command, keys) in [
         ("ZUNIONSTORE d 1 a", "*2 *2 d *2 +OW +update *2 a *2 +RO +access"),
         ("ZUNIONSTORE d 0 a", INVALID_ARGS),
@@ -145,34 +145,34 @@ fn the_keys_of_malformed_commands_are_those_that_redis_names() {
         ("SORT a STOREDIST STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),
         ("GEORADIUS a 1 1 1 m GET STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),
     ] {
-        let told = door.send(client, &format!("COMMAND GETKEYSANDFLAGS {command}\r\n"));
-        let told: Vec<_> = told.lines().filter(|line| !line.starts_with('$')).collect();
-        assert_eq!(told.join(" "), keys, "{command}");
+        let reply = env.send(client, &format!("COMMAND GETKEYSANDFLAGS {command}\r\n"));
+        let reply: Vec<_> = reply.lines().filter(|line| !line.starts_with('$')).collect();
+        assert_eq!(reply.join(" "), keys, "{command}");
     }
 }
 
 #[test]
 fn the_list_of_commands_is_an_array_in_resp3_too() {
-    let (mut door, client) = Harness::with_client();
-    door.send(client, "HELLO 3\r\n");
-    assert_eq!(door.send(client, "COMMAND LIST FILTERBY PATTERN ge?\r\n"), "*1\r\n$3\r\nget\r\n");
+    let (mut env, client) = Harness::with_client();
+    env.send(client, "HELLO 3\r\n");
+    assert_eq!(env.send(client, "COMMAND LIST FILTERBY PATTERN ge?\r\n"), "*1\r\n$3\r\nget\r\n");
 }
 
 #[test]
 fn info_shows_the_requested_sections() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     let sections = |text: &str| -> Vec<String> {
         let titles = text.lines().filter_map(|line| line.strip_prefix("# "));
         titles.map(str::to_owned).collect()
     };
     let all = "Server Clients Memory Persistence Stats Replication CPU Modules Commandstats Errorstats \
                Latencystats Cluster Keyspace Raft";
-    let told = door.send(client, "INFO everything\r\n");
-    assert_eq!(sections(&told).join(" "), all);
-    let told = sections(&door.send(client, "INFO\r\n")).join(" ");
-    assert_eq!(told, all.replace("Commandstats ", "").replace("Latencystats ", ""));
-    assert_eq!(sections(&door.send(client, "INFO cpu nosuch RAFT\r\n")), ["CPU", "Raft"]);
-    assert_eq!(door.send(client, "INFO nosuch\r\n"), "$0\r\n\r\n");
+    let reply = env.send(client, "INFO everything\r\n");
+    assert_eq!(sections(&reply).join(" "), all);
+    let reply = sections(&env.send(client, "INFO\r\n")).join(" ");
+    assert_eq!(reply, all.replace("Commandstats ", "").replace("Latencystats ", ""));
+    assert_eq!(sections(&env.send(client, "INFO cpu nosuch RAFT\r\n")), ["CPU", "Raft"]);
+    assert_eq!(env.send(client, "INFO nosuch\r\n"), "$0\r\n\r\n");
 }
 
 /// The `INFO` fields that `redis_exporter` and the Datadog agent read, except those of other servers, replicas and
@@ -207,8 +207,8 @@ const MONITORED_FIELDS: &str = "uptime_in_seconds process_id io_threads_active r
 
 #[test]
 fn info_has_every_monitored_field_once() {
-    let (mut door, client) = Harness::with_client();
-    let info = door.send(client, "INFO everything\r\n");
+    let (mut env, client) = Harness::with_client();
+    let info = env.send(client, "INFO everything\r\n");
     let names: Vec<&str> = info.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
     for wanted in MONITORED_FIELDS.split_whitespace() {
         assert_eq!(names.iter().filter(|name| **name == wanted).count(), 1, "{wanted}");
@@ -217,11 +217,11 @@ fn info_has_every_monitored_field_once() {
 
 #[test]
 fn memory_and_key_statistics_are_current() {
-    let (mut door, client) = Harness::with_client();
-    let set_stats = |door: &mut Harness, stats| {
-        door.gateway.update_view(View { stats, ..door.gateway.view().clone() });
+    let (mut env, client) = Harness::with_client();
+    let set_stats = |env: &mut Harness, stats| {
+        env.gateway.update_view(View { stats, ..env.gateway.view().clone() });
     };
-    let figures = NodeStats {
+    let node_stats = NodeStats {
         keys: 4,
         expiring_keys: 2,
         ttl_sum_ms: 3_000,
@@ -229,9 +229,9 @@ fn memory_and_key_statistics_are_current() {
         resident_bytes: 3_210,
         ..NodeStats::default()
     };
-    set_stats(&mut door, NodeStats { state_bytes: 8_000, ..figures });
-    set_stats(&mut door, figures);
-    let info = door.send(client, "INFO\r\n");
+    set_stats(&mut env, NodeStats { state_bytes: 8_000, ..node_stats });
+    set_stats(&mut env, node_stats);
+    let info = env.send(client, "INFO\r\n");
     for line in [
         "used_memory:2000",
         "used_memory_peak:8000",
@@ -242,8 +242,8 @@ fn memory_and_key_statistics_are_current() {
     ] {
         assert!(info.lines().any(|own| own == line), "{line}: {info}");
     }
-    set_stats(&mut door, NodeStats { working_bytes: 500, ..figures });
-    let stats = door.send(client, "HELLO 3\r\nMEMORY STATS\r\n").replace("\r\n", " ");
+    set_stats(&mut env, NodeStats { working_bytes: 500, ..node_stats });
+    let stats = env.send(client, "HELLO 3\r\nMEMORY STATS\r\n").replace("\r\n", " ");
     for field in [
         "overhead.total :500",
         "dataset.percentage ,75.00",
@@ -257,22 +257,22 @@ fn memory_and_key_statistics_are_current() {
 
 #[test]
 fn unsupported_commands_are_unknown() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     for name in ["SHUTDOWN", "REPLICAOF", "DEBUG", "MIGRATE", "PSYNC"] {
         let expected =
             format!("-ERR unknown command '{name}', with args beginning with: 'a' 'b' \r\n");
-        assert_eq!(door.send(client, &format!("{name} a b\r\n")), expected);
+        assert_eq!(env.send(client, &format!("{name} a b\r\n")), expected);
     }
-    let heard =
-        door.send(client, "MODULE LIST\r\nFUNCTION LIST\r\nFUNCTION FLUSH\r\nMODULE LOAD x\r\n");
-    assert_eq!(heard, "*0\r\n*0\r\n+OK\r\n-ERR unknown subcommand 'LOAD'. Try MODULE HELP.\r\n");
+    let replies =
+        env.send(client, "MODULE LIST\r\nFUNCTION LIST\r\nFUNCTION FLUSH\r\nMODULE LOAD x\r\n");
+    assert_eq!(replies, "*0\r\n*0\r\n+OK\r\n-ERR unknown subcommand 'LOAD'. Try MODULE HELP.\r\n");
 }
 
 #[test]
 fn every_subcommand_of_every_container_is_explained() {
-    let (mut door, client) = Harness::with_client();
+    let (mut env, client) = Harness::with_client();
     for command in Command::all().filter(|command| command.is_container()) {
-        let help = door.send(client, &format!("{} HELP\r\n", command.name)).to_lowercase();
+        let help = env.send(client, &format!("{} HELP\r\n", command.name)).to_lowercase();
         let names: Vec<_> =
             help.lines().filter_map(|line| line.strip_prefix('+')?.split(' ').next()).collect();
         assert_eq!(names[0], command.name);

@@ -35,13 +35,13 @@ pub(crate) struct Barriers {
     pub(crate) is_enabled: bool,
     /// The open barriers by number, which is also the order of their deadlines.
     pending: BTreeMap<u64, Barrier>,
-    last_number: u64,
+    last_id: u64,
     /// Reads to be sent, each with its barrier's number.
     unsent_reads: VecDeque<(u64, GroupId)>,
     /// The barriers that have received a group's key changes in this event-loop turn, listed once per group.
-    group_arrivals: Vec<u64>,
+    caught_up_ids: Vec<u64>,
     /// The numbers of the completed barriers, whose connections may be resumed.
-    finished: Vec<u64>,
+    finished_ids: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Barriers {
     pub(crate) fn maybe_advance(&mut self, cx: &mut Context, tracker: &Tracker) -> bool {
         if let Some(connection) = cx.outbox.awaiting_invalidations.pop() {
             self.begin(cx, tracker, connection);
-        } else if let Some(number) = self.finished.pop() {
+        } else if let Some(number) = self.finished_ids.pop() {
             self.end(cx, number);
         } else {
             return false;
@@ -78,9 +78,9 @@ impl Barriers {
     fn begin(&mut self, cx: &mut Context, tracker: &Tracker, connection: ConnectionId) {
         let state = cx.connections.get_mut(connection).filter(|it| it.is_at_barrier());
         let Some(writes) = state.and_then(Connection::own_writes) else { return };
-        let number = *writes.barrier.get_or_insert_with(|| {
-            self.last_number += 1;
-            self.last_number
+        let number = *writes.barrier_id.get_or_insert_with(|| {
+            self.last_id += 1;
+            self.last_id
         });
         let new = Barrier { connection, deadline: cx.now + REPLICA_WAIT_MAX, groups_left: None };
         let barrier = self.pending.entry(number).or_insert(new);
@@ -90,7 +90,7 @@ impl Barriers {
         writes.groups.retain(|&group| self.is_enabled && tracker.receives_changes(group));
         barrier.groups_left = Some(writes.groups.len());
         self.unsent_reads.extend(writes.groups.iter().map(|&group| (number, group)));
-        self.finished.extend(writes.groups.is_empty().then_some(number));
+        self.finished_ids.extend(writes.groups.is_empty().then_some(number));
     }
 
     fn end(&mut self, cx: &mut Context, number: u64) {
@@ -98,7 +98,7 @@ impl Barriers {
             return;
         };
         let Some(state) = cx.connections.get_mut(connection) else { return };
-        let Some(writes) = state.own_writes().filter(|it| it.barrier == Some(number)) else {
+        let Some(writes) = state.own_writes().filter(|it| it.barrier_id == Some(number)) else {
             return;
         };
         writes.needs_flush |= groups_left != Some(0);
@@ -123,7 +123,7 @@ impl Barriers {
     pub(crate) fn handle_reply(&mut self, cx: &mut Context, head: &ReplyHead) {
         let core = ShardMap::home_core(head.group, cx.settings.smp).0;
         if head.outcome != Outcome::Ok {
-            self.finished.push(head.request);
+            self.finished_ids.push(head.request);
         } else if core == cx.settings.core {
             self.mark_caught_up(head.request);
         } else {
@@ -133,21 +133,21 @@ impl Barriers {
 
     /// Records that one more group's changes for a barrier will have arrived by the end of this event-loop turn.
     pub(crate) fn mark_caught_up(&mut self, number: u64) {
-        self.group_arrivals.push(number);
+        self.caught_up_ids.push(number);
     }
 
     pub(crate) fn end_turn(&mut self) {
-        while let Some(number) = self.group_arrivals.pop() {
+        while let Some(number) = self.caught_up_ids.pop() {
             if let Some(Barrier { groups_left: Some(awaited), .. }) = self.pending.get_mut(&number)
             {
                 *awaited -= 1;
-                self.finished.extend((*awaited == 0).then_some(number));
+                self.finished_ids.extend((*awaited == 0).then_some(number));
             }
         }
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
         let late = self.pending.iter().take_while(|(_, barrier)| barrier.deadline <= now);
-        self.finished.extend(late.map(|(number, _)| number));
+        self.finished_ids.extend(late.map(|(number, _)| number));
     }
 }

@@ -12,12 +12,12 @@ const BYTES_PER_READER: usize = size_of::<ConnectionId>();
 
 /// The clients that have read each key since it last changed.
 #[derive(Debug, Default)]
-pub(crate) struct Readers {
+pub(crate) struct KeyReaders {
     pub(super) by_key: BTreeMap<Vec<u8>, Vec<ConnectionId>>,
     bytes: usize,
 }
 
-impl Readers {
+impl KeyReaders {
     pub(super) fn add(&mut self, key: &[u8], reader: ConnectionId) {
         let Some(readers) = self.by_key.get_mut(key) else {
             self.by_key.insert(key.to_vec(), vec![reader]);
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn eviction_bounds_memory_and_returns_the_readers() {
-        let mut readers = Readers::default();
+        let mut readers = KeyReaders::default();
         let (one, two) = (ConnectionId(1), ConnectionId(2));
         readers.add(b"b", two);
         readers.add(b"b", one);

@@ -8,7 +8,7 @@ use crate::connection::{StaleKeys, Tracking, TrackingOptions, write_invalidation
 use crate::context::{Context, CoreReply, MessageBody};
 
 pub(crate) fn is_target_found(parts: &[CoreReply]) -> bool {
-    parts.iter().any(|part| matches!(part, CoreReply::TargetFound(true)))
+    parts.iter().any(|part| matches!(part, CoreReply::HasRedirectTarget(true)))
 }
 
 impl Tracker {
@@ -28,12 +28,12 @@ impl Tracker {
         &mut self,
         cx: &mut Context,
         connection: ConnectionId,
-        wish: TrackingOptions,
+        requested: TrackingOptions,
         parts: &[CoreReply],
     ) {
         let Some(state) = cx.connections.get_mut(connection) else { return };
         if is_target_found(parts) && !state.is_closed {
-            state.tracking = Some(Box::new(Tracking::new(wish)));
+            state.tracking = Some(Box::new(Tracking::new(requested)));
             self.add_client(state);
         } else if state.tracking.is_none() {
             self.end_tracking(cx, connection);
@@ -63,18 +63,18 @@ impl Tracker {
         core: u16,
         source: ConnectionId,
         target: u64,
-        owed: &[StaleKeys],
+        invalidations: &[StaleKeys],
     ) {
         match self.redirect_targets.get(&target).and_then(|&id| cx.connections.get_mut(id)) {
             Some(state) if state.replies.protocol == Protocol::Resp3 || state.is_push_only() => {
-                for stale in owed {
+                for stale in invalidations {
                     state.push(|writer| write_invalidation(stale, writer));
                 }
                 cx.outbox.to_flush.push(state.id);
             }
             Some(_) => {}
             None if core == cx.settings.core => target_gone(cx, source, target),
-            None => cx.send_to(core, MessageBody::TargetGone { source, target }),
+            None => cx.send_to(core, MessageBody::RedirectBroken { source, target }),
         }
     }
 }

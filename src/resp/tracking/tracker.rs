@@ -22,8 +22,8 @@ use sunstar_base::{Change, ConnectionId, GroupId, Index};
 use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
-use super::readers::Readers;
-use crate::connection::{Connection, ExecutionInfo, Pending, Shape, Tracking, WaitPhase};
+use super::readers::KeyReaders;
+use crate::connection::{Connection, ExecutionInfo, Pending, ReplyShape, Tracking, WaitPhase};
 use crate::context::{Context, MessageBody, Output};
 use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
@@ -40,7 +40,7 @@ pub(crate) struct Tracker {
     broadcast_clients: BTreeSet<ConnectionId>,
     /// The tracking clients whose scripts read keys that are not in `readers` yet.
     script_clients: BTreeSet<ConnectionId>,
-    readers: Readers,
+    readers: KeyReaders,
     /// The cores of the node that have tracking clients.
     tracking_cores: VecSet<u16>,
     /// The groups of which this node learns which keys change.
@@ -151,9 +151,9 @@ impl Tracker {
 
     pub(crate) fn set_core_tracking(&mut self, cx: &mut Context, core: u16, tracks: bool) {
         let cores = &mut self.tracking_cores;
-        let is_news = if tracks { cores.insert(core) } else { cores.remove(&core) };
-        if is_news && (tracks || cores.is_empty()) {
-            cx.outbox.emit(Output::ReportChanges { enabled: tracks });
+        let has_changed = if tracks { cores.insert(core) } else { cores.remove(&core) };
+        if has_changed && (tracks || cores.is_empty()) {
+            cx.outbox.emit(Output::ReportKeyChanges { enabled: tracks });
         }
     }
 
@@ -161,9 +161,9 @@ impl Tracker {
     pub(crate) fn record_reads(
         &mut self,
         state: &mut Connection,
-        called: Option<&'static Command>,
+        command: Option<&'static Command>,
         args: Args<'_>,
-        verdict: Verdict,
+        status: Verdict,
         scripts_report: bool,
     ) {
         let Some(tracking) = &mut state.tracking else { return };
@@ -171,16 +171,16 @@ impl Tracker {
         let names_keys = |it: &&Command| {
             if it.runs_script() { !scripts_report } else { it.has(Flags::READONLY) }
         };
-        if let Some(called) = called.filter(names_keys) {
-            keys::find(called, args).for_each(|key| tracking.record_read(key));
+        if let Some(command) = command.filter(names_keys) {
+            keys::find(command, args).for_each(|key| tracking.record_read(key));
         }
         if state.multi.queued.is_some() {
             return;
         }
-        let keeps_caching = called.is_some_and(|called| called.container().id == Id::CLIENT);
+        let keeps_caching = command.is_some_and(|command| command.container().id == Id::CLIENT);
         let named = tracking.take_command_keys(keeps_caching);
         // Skip commands that sent no call, except an incrementally answered `EXEC`, which sends its call later.
-        if verdict != Verdict::InFlight && state.multi.exec.is_none() {
+        if status != Verdict::InFlight && state.multi.exec.is_none() {
             return;
         }
         for key in named {
@@ -193,14 +193,15 @@ impl Tracker {
     pub(crate) fn track_attempt(
         &mut self,
         state: &mut Connection,
-        called: &Command,
+        command: &Command,
         args: Args<'_>,
     ) {
         let phase =
-            state.blocking.cross_group.as_ref().filter(|_| called.is_read()).map(|it| it.phase);
-        let is_try = matches!(phase, Some(WaitPhase::Executing { .. } | WaitPhase::FinalAttempt));
-        let Some(tracking) = state.tracking.as_mut().filter(|_| is_try) else { return };
-        for key in keys::find(called, args) {
+            state.blocking.cross_group.as_ref().filter(|_| command.is_read()).map(|it| it.phase);
+        let is_attempt =
+            matches!(phase, Some(WaitPhase::Executing { .. } | WaitPhase::FinalAttempt));
+        let Some(tracking) = state.tracking.as_mut().filter(|_| is_attempt) else { return };
+        for key in keys::find(command, args) {
             if tracking.would_track(key) {
                 self.begin_read(tracking, key.to_vec(), state.id);
             }
@@ -216,7 +217,7 @@ impl Tracker {
 
     /// Sends the invalidations that are due. Returns whether there were any.
     #[inline]
-    pub(crate) fn send_due(&mut self, cx: &mut Context) -> bool {
+    pub(crate) fn flush_invalidations(&mut self, cx: &mut Context) -> bool {
         if !self.script_clients.is_empty() {
             self.record_script_reads(cx);
         }
@@ -253,12 +254,12 @@ impl Tracker {
                 }
             }
         }
-        let mut owed = std::mem::take(&mut self.invalidations);
+        let mut pending = std::mem::take(&mut self.invalidations);
         if is_any {
-            self.readers = Readers::default();
-            owed = self.clients.iter().map(|&client| (client, BTreeSet::new())).collect();
+            self.readers = KeyReaders::default();
+            pending = self.clients.iter().map(|&client| (client, BTreeSet::new())).collect();
         }
-        for (client, keys) in owed {
+        for (client, keys) in pending {
             let Some(state) = cx.connections.get_mut(client) else { continue };
             state.mark_stale((!is_any).then_some(keys));
             cx.outbox.to_flush.push(client);
@@ -310,7 +311,7 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
     let Some(tracking) = &mut state.tracking else { return };
     // `NOLOOP` does not silence a flush, which a transaction may contain.
     let may_flush = !pending.command.id.is_keyed()
-        || matches!(pending.shape, Shape::PartialExec | Shape::Step { .. });
+        || matches!(pending.shape, ReplyShape::PartialExec | ReplyShape::Step { .. });
     if tracking.no_loop && !may_flush {
         return;
     }

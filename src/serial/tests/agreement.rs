@@ -50,7 +50,7 @@ fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
         LosesLastOperation,
         NoRollback,
     ];
-    let shape = Config {
+    let config = Config {
         client_count: random.usize(1..6),
         key_count: random.u32(1..5),
         unknown_per_mille: random.choice([0, 100, 400]).unwrap(),
@@ -58,7 +58,7 @@ fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
         flaw: random.choice(flaws).filter(|_| random.bool()),
         ..Config::new(workload, random.usize(2..10), seed)
     };
-    let mut transactions: Vec<Transaction> = generate(&shape).collect();
+    let mut transactions: Vec<Transaction> = generate(&config).collect();
     for _ in 0..random.u8(..3) {
         let at = random.usize(..transactions.len());
         mutate_transaction(&mut transactions[at], &mut random);
@@ -126,10 +126,10 @@ fn has_serial_order(remaining: &[&Transaction], state: &State) -> bool {
 
 /// Executes one operation, and returns whether its result matches the recorded one.
 fn replay_operation(state: &mut State, operation: &Operation) -> bool {
-    let held = state.entry(operation.key().clone()).or_default();
-    match (operation, &mut held.counter) {
-        (Operation::Append { value, .. }, _) => held.list.push(value.clone()),
-        (Operation::Write { value, .. }, _) => held.register.clone_from(value),
+    let stored = state.entry(operation.key().clone()).or_default();
+    match (operation, &mut stored.counter) {
+        (Operation::Append { value, .. }, _) => stored.list.push(value.clone()),
+        (Operation::Write { value, .. }, _) => stored.register.clone_from(value),
         (Operation::Increment { by, result, .. }, counter) => {
             *counter = Some(counter.unwrap() + by);
             return result.is_none() || result == counter;
@@ -137,8 +137,8 @@ fn replay_operation(state: &mut State, operation: &Operation) -> bool {
         (Operation::Read { value, .. }, Some(counter)) => {
             return value.clone().unwrap_or(0.into()) == (*counter).into();
         }
-        (Operation::Read { value, .. }, None) => return *value == held.register,
-        (Operation::ReadList { values, .. }, _) => return *values == held.list,
+        (Operation::Read { value, .. }, None) => return *value == stored.register,
+        (Operation::ReadList { values, .. }, _) => return *values == stored.list,
     }
     true
 }

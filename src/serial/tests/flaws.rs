@@ -1,4 +1,4 @@
-//! The model database passes while it is correct, and each of its flaws is found and given its name.
+//! Tests that the correct model database passes, and that each planted bug is detected and classified.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use crate::{Config, Flaw, Kind, Workload, check, generate};
 fn a_correct_database_passes() {
     for workload in [Lists, Registers, Counters, Transfers, Mixed] {
         for seed in 0..20 {
-            let shape = Config {
+            let config = Config {
                 client_count: if workload == Mixed { 4 } else { 8 },
                 key_count: 6,
                 unknown_per_mille: if matches!(workload, Lists | Registers) { 200 } else { 10 },
                 failed_per_mille: 50,
                 ..Config::new(workload, 300, seed)
             };
-            let verdict = check(&build_history(generate(&shape)));
-            assert!(is_serializable(&verdict), "{shape:?}: {verdict:?}");
+            let verdict = check(&build_history(generate(&config)));
+            assert!(is_serializable(&verdict), "{config:?}: {verdict:?}");
         }
     }
 }
@@ -66,9 +66,9 @@ fn weaker_isolation_yields_only_its_own_anomalies() {
 
 /// Returns the anomaly kinds from many short runs. In a long run, the first stage that finds anything hides the others.
 fn kinds_of(flaw: Flaw, workload: Workload) -> BTreeSet<Kind> {
-    let shape =
+    let config =
         |seed| Config { flaw: Some(flaw), failed_per_mille: 50, ..Config::new(workload, 20, seed) };
     (0..300)
-        .flat_map(|seed| anomaly_kinds(&check(&build_history(generate(&shape(seed))))))
+        .flat_map(|seed| anomaly_kinds(&check(&build_history(generate(&config(seed))))))
         .collect()
 }

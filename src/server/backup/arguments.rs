@@ -8,10 +8,10 @@ use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, byte_size, duration_flag, required_arg, value_flag};
 
-use super::outage::RetryPolicy;
-use super::rate::Rate;
+use super::rate_limit::RateLimit;
 use super::reading::Selector;
 use super::store::Store;
+use super::store_retry::RetryPolicy;
 
 const BACKUP_HELP: &str = "\
 Examples:
@@ -35,11 +35,11 @@ pub fn backup_arguments(command: Command) -> Command {
     let follow = bool_flag("follow", "Keep running and add a cut every second, until interrupted");
     command
         .args([location_argument(), follow.conflicts_with("timeout")])
-        .args(copy_arguments())
+        .args(rate_and_timeout_args())
         .after_help(BACKUP_HELP)
 }
 
-pub(super) fn copy_arguments() -> [Arg; 2] {
+pub(super) fn rate_and_timeout_args() -> [Arg; 2] {
     let rate = Arg::new("max-rate")
         .long("max-rate")
         .value_name("SIZE")
@@ -98,8 +98,8 @@ pub(super) fn backup_location(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("location").expect("required")
 }
 
-pub(super) fn rate_limit(matches: &ArgMatches) -> Rate {
-    Rate::parse(matches.get_one("max-rate").copied())
+pub(super) fn rate_limit(matches: &ArgMatches) -> RateLimit {
+    RateLimit::parse(matches.get_one("max-rate").copied())
 }
 
 pub(super) fn scratch_max(matches: &ArgMatches) -> Option<u64> {

@@ -25,7 +25,7 @@ struct SlotParts {
 }
 
 /// A set of slots that are extracted from the backup in one pass.
-pub(super) struct Batch {
+pub(super) struct SlotBatch {
     pub(super) slots: Vec<Slot>,
     /// The numbers of the backup files to read, as ascending, disjoint ranges.
     part_ranges: Vec<Range<u64>>,
@@ -37,9 +37,9 @@ impl SlotIndex {
     }
 
     /// Records that `part` holds a chunk of `slot`. Parts must be added in ascending order.
-    pub(super) fn add(&mut self, slot: Slot, part: u64, piece_bytes: u64) {
+    pub(super) fn add(&mut self, slot: Slot, part: u64, chunk_bytes: u64) {
         let SlotParts { bytes, part_ranges } = &mut self.0[slot.position()];
-        *bytes += piece_bytes;
+        *bytes += chunk_bytes;
         push_merged_range(part_ranges, part..part + 1);
         if part_ranges.len() > PART_RANGES_MAX {
             let nearest = (1..part_ranges.len())
@@ -54,19 +54,23 @@ impl SlotIndex {
     }
 
     /// Partitions the slots into batches. Each batch holds at most `bytes_max` bytes, or a single slot.
-    pub(super) fn batches(&self, bytes_max: u64) -> Vec<Batch> {
+    pub(super) fn batches(&self, bytes_max: u64) -> Vec<SlotBatch> {
         let mut copied: Vec<_> =
             Slot::all().map(|it| (self.0[it.position()].first_part(), it)).collect();
         copied.cold_sort();
         let plain = self.split_into_batches(copied.iter().map(|it| it.1), bytes_max);
-        // Also try interleaved slots: in a single-group backup's order, the target's groups would fill one by one.
+        // Also try interleaving the slots. In the order of a single-group backup, the target's groups fill one by one.
         let order =
             interleaved_buckets().flat_map(|at| &copied[at * BUCKET_SLOTS..][..BUCKET_SLOTS]);
         let striped = self.split_into_batches(order.map(|it| it.1), bytes_max);
         if total_part_reads(&striped) <= total_part_reads(&plain) * 5 / 4 { striped } else { plain }
     }
 
-    fn split_into_batches(&self, order: impl Iterator<Item = Slot>, bytes_max: u64) -> Vec<Batch> {
+    fn split_into_batches(
+        &self,
+        order: impl Iterator<Item = Slot>,
+        bytes_max: u64,
+    ) -> Vec<SlotBatch> {
         let (mut batches, mut slots, mut sum) = (Vec::new(), Vec::new(), 0);
         for slot in order {
             let bytes = self.0[slot.position()].bytes;
@@ -81,7 +85,7 @@ impl SlotIndex {
         batches
     }
 
-    fn make_batch(&self, slots: Vec<Slot>) -> Batch {
+    fn make_batch(&self, slots: Vec<Slot>) -> SlotBatch {
         let all = slots.iter().flat_map(|slot| &self.0[slot.position()].part_ranges);
         let (mut all, mut part_ranges): (Vec<_>, _) =
             (all.map(|it| (it.start, it.end)).collect(), Vec::new());
@@ -89,7 +93,7 @@ impl SlotIndex {
         for (start, end) in all {
             push_merged_range(&mut part_ranges, start..end);
         }
-        Batch { slots, part_ranges }
+        SlotBatch { slots, part_ranges }
     }
 }
 
@@ -100,14 +104,14 @@ impl SlotParts {
     }
 }
 
-impl Batch {
+impl SlotBatch {
     /// The numbers of the parts to read, in ascending order.
     pub(super) fn parts(&self) -> impl Iterator<Item = u64> {
         self.part_ranges.iter().cloned().flatten()
     }
 }
 
-pub(super) fn total_part_reads(batches: &[Batch]) -> u64 {
+pub(super) fn total_part_reads(batches: &[SlotBatch]) -> u64 {
     batches.iter().flat_map(|it| &it.part_ranges).map(|run| run.end - run.start).sum()
 }
 

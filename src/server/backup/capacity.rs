@@ -9,11 +9,11 @@ use sunstar_base::NodeId;
 use sunstar_base::eviction::{Eviction, maxmemory};
 use sunstar_base::settings::ClusterSettings;
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::PollTimer;
+use sunstar_remote::admin_request::PollTimer;
 use sunstar_remote::master::MasterClient;
 
-use super::allotment::{self, Capacities, Owner};
 use super::progress::{format_size, log};
+use super::slot_assignment::{self, Capacities, SlotOwner};
 
 /// How long to wait for newly started nodes to report their memory limits.
 const MEMORY_REPORT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -24,7 +24,7 @@ const EVICTION_MARGIN_DIVISOR: u64 = 16;
 /// 1/N of an eviction limit is reserved for sessions and the shard master's state, where N is this value.
 const MEMORY_RESERVE_DIVISOR: u64 = 128;
 
-/// A backup may exceed an eviction limit by 1/N, because a full cache is at or slightly above its limit.
+/// A backup may exceed an eviction limit by the limit divided by this, as a full cache is at or just above it.
 const CACHE_OVERSHOOT_DIVISOR: u64 = 8;
 
 /// The cluster's settings during the restore, and after the backup's settings have been applied.
@@ -34,19 +34,20 @@ pub(super) struct MemorySettings {
 }
 
 impl MemorySettings {
-    /// Fetches the cluster's settings. `roster` holds the backup's users and settings.
+    /// Fetches the cluster's settings. `metadata` holds the backup's users and settings.
     pub(super) fn read(
         matches: &ArgMatches,
         master: &MasterClient,
-        roster: Option<&UsersAndSettings>,
+        metadata: Option<&UsersAndSettings>,
     ) -> Result<Self, Failure> {
         let (mut current_settings, stored) =
             (ClusterSettings::default(), master.users_and_settings()?.settings);
         stored.iter().flatten().for_each(|(name, value)| current_settings.set(name, value));
         let mut after_restore = current_settings.clone();
-        let brought = roster.and_then(|it| it.settings.as_ref());
-        let brought = brought.filter(|_| stored.is_some() && !matches.get_flag("keys-only"));
-        for (name, value) in brought.into_iter().flatten() {
+        let from_backup = metadata.and_then(|it| it.settings.as_ref());
+        let from_backup =
+            from_backup.filter(|_| stored.is_some() && !matches.get_flag("keys-only"));
+        for (name, value) in from_backup.into_iter().flatten() {
             if matches.get_flag("replace-users") || current_settings.get(name).is_none() {
                 after_restore.set(name, value);
             }
@@ -64,42 +65,44 @@ impl MemorySettings {
         Eviction::of(&self.current_settings).is_some_and(|it| it.policy.is_volatile)
     }
 
-    /// Checks that a node with `memory` can hold `needed` bytes, or nearly all if it is a cache. `lasting` bytes cannot
-    /// be evicted. Passes warnings to `warn`. Returns whether keys may be evicted during the restore.
+    /// Checks that a node with `memory` can hold `needed` bytes, or nearly all if it is a cache. `unevictable` bytes
+    /// cannot be evicted. Passes warnings to `warn`. Returns whether keys may be evicted during the restore.
     fn check_node(
         &self,
         node: NodeId,
         needed: u64,
-        lasting: u64,
+        unevictable: u64,
         memory: Option<u64>,
         warn: fn(&str),
     ) -> Result<bool, Failure> {
-        let excess = |limit: &str, room: u64| {
-            let [needed, room] = format_sizes(needed, room);
-            format!("the backup needs {needed} on {node}, {limit} {room}")
+        let excess = |limit: &str, capacity: u64| {
+            let [needed, capacity] = format_sizes(needed, capacity);
+            format!("the backup needs {needed} on {node}, {limit} {capacity}")
         };
         let refuse = |excess: String, remedy: &str| {
             Err(Failure::general(format!("{excess}, so the cluster's data is unchanged; {remedy}")))
         };
-        let is_large = |room: u64| needed > room + room / CACHE_OVERSHOOT_DIVISOR;
+        let is_large = |capacity: u64| needed > capacity + capacity / CACHE_OVERSHOOT_DIVISOR;
         if let Some(memory) = memory.filter(|&it| it < needed) {
             return refuse(excess("which has", memory), "raise --memory, or add nodes");
         }
         let mut warning = None;
-        if let Some(room) =
+        if let Some(capacity) =
             effective_limit(&self.current_settings, memory).filter(|&it| it < needed)
         {
-            let excess = excess("where `maxmemory` and its policy leave", room);
-            if !self.evicts_keys() || is_large(room) || lasting > room {
+            let excess = excess("where `maxmemory` and its policy leave", capacity);
+            if !self.evicts_keys() || is_large(capacity) || unevictable > capacity {
                 return refuse(excess, "raise `maxmemory` or --memory, or add nodes");
             }
             warning = Some(format!("{excess}: some keys may be evicted"));
         }
         let may_evict = warning.is_some();
-        if let Some(room) = effective_limit(&self.after_restore, memory).filter(|&it| it < needed) {
-            let excess = excess("where its own `maxmemory` and policy leave", room);
+        if let Some(capacity) =
+            effective_limit(&self.after_restore, memory).filter(|&it| it < needed)
+        {
+            let excess = excess("where its own `maxmemory` and policy leave", capacity);
             let evicts = Eviction::of(&self.after_restore).is_some();
-            if evicts && is_large(room) {
+            if evicts && is_large(capacity) {
                 let remedy = "set a higher `maxmemory` in the cluster and omit --replace-users, or add --keys-only";
                 return refuse(excess, remedy);
             }
@@ -133,7 +136,7 @@ fn effective_limit(settings: &ClusterSettings, memory: Option<u64>) -> Option<u6
 }
 
 /// The memory that a backup needs, and the memory that the nodes have.
-pub(super) struct Capacity<'a> {
+pub(super) struct CapacityCheck<'a> {
     /// The memory that each of the 16,384 slots will use.
     pub(super) slot_bytes: &'a [u64],
     /// For each slot, the bytes that the eviction policy cannot evict. The slice may be empty.
@@ -145,7 +148,7 @@ pub(super) struct Capacity<'a> {
     pub(super) slot_layout: String,
 }
 
-impl<'a> Capacity<'a> {
+impl<'a> CapacityCheck<'a> {
     pub(super) fn read(
         master: &MasterClient,
         slot_bytes: &'a [u64],
@@ -153,7 +156,7 @@ impl<'a> Capacity<'a> {
         limits: &'a MemorySettings,
     ) -> Result<Self, Failure> {
         let (nodes, total) = (master.placement()?.nodes, slot_bytes.iter().sum::<u64>());
-        let mut pauses = PollTimer::with_timeout(MEMORY_REPORT_TIMEOUT);
+        let mut timer = PollTimer::with_timeout(MEMORY_REPORT_TIMEOUT);
         loop {
             let [status, overview] =
                 ["/status", "/overview"].map(|path| master.get(path).unwrap_or(Value::Null));
@@ -163,9 +166,9 @@ impl<'a> Capacity<'a> {
                 .collect();
             let slot_layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
             let capacity = Self { slot_bytes, unevictable_bytes, limits, node_memory, slot_layout };
-            let rooms = capacity.node_capacities();
-            let is_small = rooms.values().min().is_some_and(|&room| total < room / 2);
-            if rooms.len() == nodes.len() || is_small || !pauses.wait() {
+            let capacities = capacity.node_capacities();
+            let is_small = capacities.values().min().is_some_and(|&bytes| total < bytes / 2);
+            if capacities.len() == nodes.len() || is_small || !timer.wait() {
                 return Ok(capacity);
             }
         }
@@ -181,19 +184,19 @@ impl<'a> Capacity<'a> {
         self.node_memory.iter().filter_map(least).collect()
     }
 
-    pub(super) fn fits(&self, owners: &[Owner]) -> bool {
+    pub(super) fn fits(&self, owners: &[SlotOwner]) -> bool {
         self.check_assignment(owners, |_| {}).is_ok()
     }
 
     /// Checks that the backup fits with the current shard map. Returns whether keys may be evicted during the restore.
     pub(super) fn check(&self, master: &MasterClient) -> Result<bool, Failure> {
-        self.check_assignment(&allotment::current_owners(&master.placement()?), log)
+        self.check_assignment(&slot_assignment::current_owners(&master.placement()?), log)
     }
 
-    fn check_assignment(&self, owners: &[Owner], note: fn(&str)) -> Result<bool, Failure> {
+    fn check_assignment(&self, owners: &[SlotOwner], note: fn(&str)) -> Result<bool, Failure> {
         let mut may_evict = false;
         for &(node, memory) in &self.node_memory {
-            let sum = |bytes| allotment::bytes_on_node(owners, node, bytes);
+            let sum = |bytes| slot_assignment::bytes_on_node(owners, node, bytes);
             let needed = sum(self.slot_bytes);
             may_evict |=
                 self.limits.check_node(node, needed, sum(self.unevictable_bytes), memory, note)?;

@@ -5,8 +5,8 @@ use std::thread;
 
 use sunstar_backup::{Damage, decompress_file};
 
-use super::outage::StoreError;
 use super::store::Store;
+use super::store_retry::StoreError;
 
 /// The number of backup parts that are read concurrently.
 pub(super) const READ_AHEAD_PARTS: usize = 8;
@@ -33,8 +33,8 @@ pub(super) fn download_parts(
     });
     let mut in_flight = VecDeque::new();
     std::iter::from_fn(move || {
-        let room = READ_AHEAD_PARTS - in_flight.len();
-        in_flight.extend(reads.by_ref().take(room));
+        let free = READ_AHEAD_PARTS - in_flight.len();
+        in_flight.extend(reads.by_ref().take(free));
         let (read, number) = in_flight.pop_front()?;
         let read =
             read.map_err(|error| StoreError::new(format!("cannot start a thread: {error}"), true));

@@ -15,19 +15,19 @@ use sunstar_backup::RestorePoint;
 use sunstar_base::SLOT_COUNT;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, required_arg, value_flag};
-use sunstar_placement::Criteria;
+use sunstar_placement::BackupFilter;
 use sunstar_rdb::Writer;
 use sunstar_remote::master::{MasterClient, admin_command};
 use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
-use super::choosing::{self, SelectedBackup};
-use super::links::LinkPool;
-use super::progress::{Printer, format_time, log};
-use super::rate::Rate;
+use super::link_pool::LinkPool;
+use super::progress::{ProgressPrinter, format_time, log};
+use super::rate_limit::RateLimit;
 use super::reading::KeyTotals;
+use super::selection::{self, SelectedBackup};
 use super::spool::Spool;
-use super::spooling::spool_from_cluster;
+use super::spooler::spool_from_cluster;
 use super::summary::{Summary, print_result};
 
 /// How long an export for `SYNC` may go without progress before it fails.
@@ -61,7 +61,7 @@ pub fn export_command() -> Command {
     admin_command("export", "Write one moment of the cluster to an RDB file that Redis loads")
         .args([file, force, backup, without_functions, for_redis_8_8, for_valkey])
         .args(arguments::restore_point_args().map(|choice| choice.requires("backup")))
-        .args(arguments::copy_arguments())
+        .args(arguments::rate_and_timeout_args())
         .after_help("The cluster keeps serving. TMPDIR needs room for all of its data.")
 }
 
@@ -91,11 +91,11 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
         is_for_redis_8_8: matches.get_flag("for-redis-8.8"),
         is_for_valkey: matches.get_flag("for-valkey"),
     };
-    let (spool, cut, origin) = spool_snapshot(matches)?;
-    let totals = write_rdb(spool, &cut, &file, dialect, unwritable)?;
+    let (spool, point, origin) = spool_snapshot(matches)?;
+    let totals = write_rdb(spool, &point, &file, dialect, unwritable)?;
     persist_file(&file, path, &directory).map_err(unwritable)?;
-    let text = format!("{name} holds the cluster as of {}: {totals}", format_time(cut.time));
-    let summary = Summary { text, json: totals.to_json(&cut) };
+    let text = format!("{name} holds the cluster as of {}: {totals}", format_time(point.time));
+    let summary = Summary { text, json: totals.to_json(&point) };
     Ok(if let Some(origin) = origin { origin.add_to_summary(summary) } else { summary })
 }
 
@@ -105,25 +105,25 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
 /// If the file cannot be produced.
 pub fn export_for_sync(source: &BackupSource) -> Result<File, String> {
     let make = || {
-        let (spool, cut) =
-            spool_from_cluster(LinkPool::from_source(source), Rate::Unlimited, SYNC_TIMEOUT)?;
+        let (spool, point) =
+            spool_from_cluster(LinkPool::from_source(source), RateLimit::Unlimited, SYNC_TIMEOUT)?;
         let file = tempfile::tempfile().map_err(tmpdir_error)?;
         let dialect =
             RdbDialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
-        write_rdb(spool, &cut, &file, dialect, tmpdir_error).map(|_| file)
+        write_rdb(spool, &point, &file, dialect, tmpdir_error).map(|_| file)
     };
     make().map_err(|failure| failure.text)
 }
 
 fn write_rdb(
     mut spool: Spool,
-    cut: &RestorePoint,
+    point: &RestorePoint,
     file: &File,
     RdbDialect { has_functions, is_for_redis_8_8, is_for_valkey }: RdbDialect,
     unwritable: impl Fn(io::Error) -> Failure,
 ) -> Result<KeyTotals, Failure> {
     let (mut writer, mut needs_warning) = (None, !is_for_redis_8_8);
-    let (mut totals, mut ticker) = (KeyTotals { key_count: 0, digest: 0 }, Printer::new());
+    let (mut totals, mut ticker) = (KeyTotals { key_count: 0, digest: 0 }, ProgressPrinter::new());
     let mut warn = |key: &[u8]| {
         if std::mem::take(&mut needs_warning) {
             log(&format!(
@@ -140,7 +140,7 @@ fn write_rdb(
                 .for_redis_8_8(is_for_redis_8_8)
                 .for_valkey(is_for_valkey)
         });
-        round.write(writer, cut.expiry_offsets.get(slot), &mut warn).map_err(&unwritable)?;
+        round.write(writer, point.expiry_offsets.get(slot), &mut warn).map_err(&unwritable)?;
         totals.key_count += round.key_count();
         totals.digest = totals.digest.wrapping_add(round.digest());
         let (slots, keys) = (slot.number(), totals.key_count);
@@ -158,15 +158,15 @@ fn spool_snapshot(
     let Some(location) = matches.get_one::<String>("backup") else {
         let (rate, timeout) =
             (arguments::rate_limit(matches), arguments::timeout_from_args(matches));
-        let (spool, cut) =
+        let (spool, point) =
             spool_from_cluster(LinkPool::new(&MasterClient::from_args(matches))?, rate, timeout)?;
-        return Ok((spool, cut, None));
+        return Ok((spool, point, None));
     };
     let store = arguments::open_store(matches, location)?;
     // The RDB file is written in slot order, so all slots must be unpacked at once.
     let (backup, origin) =
-        choosing::select_backup(matches, &store, Criteria::default(), Some(u64::MAX))?;
-    Ok((backup.scratch.into_spool(), backup.point, Some(origin)))
+        selection::select_backup(matches, &store, BackupFilter::default(), Some(u64::MAX))?;
+    Ok((backup.scratch.into_spool(), backup.restore_point, Some(origin)))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]

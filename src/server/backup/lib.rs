@@ -6,42 +6,42 @@
 //!
 //! The crate `sunstar_backup` has the protocol and the format. This crate supplies the sockets, files and clocks.
 
-mod allotment;
 mod arguments;
+mod backup_run;
 mod batches;
 mod capacity;
-mod choosing;
 mod directory;
 mod downloads;
 mod dry_run;
+mod env_vars;
 mod exporting;
-mod links;
+mod link_pool;
 mod listing;
-mod noting;
-mod outage;
 mod progress;
-mod rate;
+mod rate_limit;
 mod reading;
+mod reporter;
 mod restoring;
-mod retrying;
-mod roster;
 mod scheduled;
 mod scratch;
+mod selection;
+mod slot_assignment;
+mod snapshot_retry;
 mod spool;
-mod spooling;
+mod spooler;
 mod spreading;
 mod store;
+mod store_retry;
 mod summary;
-mod taking;
 mod uploads;
-mod variables;
+mod users_and_settings;
 
 use std::process::ExitCode;
 
 use clap::ArgMatches;
 use serde_json::json;
 use sunstar_cli::failure::Failure;
-use sunstar_placement::Criteria;
+use sunstar_placement::BackupFilter;
 
 pub use self::arguments::{backup_arguments, inspect_command, list_command, restore_arguments};
 pub use self::exporting::{export, export_command, export_for_sync};
@@ -56,7 +56,7 @@ use self::summary::{Summary, describe, print_result};
 /// # Errors
 /// If the command fails. The error includes the exit code.
 pub fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    print_result(matches, taking::take_backup(matches))
+    print_result(matches, backup_run::take_backup(matches))
 }
 
 /// Runs `sunstar ctl restore`.
@@ -85,14 +85,15 @@ pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, arguments::backup_location(matches))?;
-    let (mut backup, origin) = choosing::select_backup(
+    let (mut backup, origin) = selection::select_backup(
         matches,
         &store,
-        Criteria::default(),
+        BackupFilter::default(),
         arguments::scratch_max(matches),
     )?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
-    let VerifiedBackup { identity, point, restore_times, bytes_read, metadata, .. } = backup;
+    let VerifiedBackup { identity, restore_point, restore_times, bytes_read, metadata, .. } =
+        backup;
     let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
     let (size, since) = (format_size(bytes_read), format_time(restore_times[0]));
     let mut lines = vec![
@@ -101,9 +102,9 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
             identity.backup_id, identity.cluster.0
         ),
         format!("cuts    {} since {since}, at most {gap} ms apart", restore_times.len()),
-        format!("sound   {}: {totals}", describe(&point)),
+        format!("sound   {}: {totals}", describe(&restore_point)),
     ];
-    let mut json = totals.to_json(&point);
+    let mut json = totals.to_json(&restore_point);
     json["sound"] = true.into();
     json["bytes"] = bytes_read.into();
     if let Some(metadata) = metadata {
@@ -113,10 +114,11 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     json["gap_max_ms"] = gap.into();
     if matches.get_flag("list") {
-        let cuts =
+        let points =
             restore_times.iter().zip(1_u64..).map(|(&time, number)| (number, format_time(time)));
-        lines.extend(cuts.clone().map(|(number, time)| format!("cut {number} of {time}")));
-        json["cuts"] = cuts.map(|(number, time)| json!({ "cut": number, "time": time })).collect();
+        lines.extend(points.clone().map(|(number, time)| format!("cut {number} of {time}")));
+        json["cuts"] =
+            points.map(|(number, time)| json!({ "cut": number, "time": time })).collect();
     }
     Ok(origin.add_to_summary(Summary { text: lines.join("\n"), json }))
 }

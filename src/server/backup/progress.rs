@@ -17,9 +17,9 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// Prints progress to standard error, once the work has taken a while.
-pub(super) struct Printer(Instant);
+pub(super) struct ProgressPrinter(Instant);
 
-impl Printer {
+impl ProgressPrinter {
     pub(super) fn new() -> Self {
         Self(now())
     }

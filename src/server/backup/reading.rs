@@ -1,4 +1,4 @@
-//! Reads a backup: verifies its parts, selects a cut (restore point), and rebuilds the slots as of that cut.
+//! Reads a backup: verifies its parts, selects a restore point, and rebuilds the slots as of that point.
 
 use std::fmt::{self, Display};
 use std::thread;
@@ -13,10 +13,10 @@ use sunstar_kv::SlotContent;
 use sunstar_placement::{BackupName, StoredBackup};
 
 use super::downloads::{Download, READ_AHEAD_PARTS, download_parts};
-use super::outage::{ErrorKind, StoreError};
-use super::progress::{Printer, format_size, format_time, log};
+use super::progress::{ProgressPrinter, format_size, format_time, log};
 use super::scratch::ScratchSpace;
 use super::store::{RETRY_HINT, Store};
+use super::store_retry::{ErrorKind, StoreError};
 use super::summary::describe;
 
 /// Warn if the restore point is this much older than the requested time. A healthy `--follow` has shorter gaps.
@@ -79,7 +79,7 @@ pub(super) enum BackupValidity {
     Invalid(String),
 }
 
-/// Reads every part and verifies checksums, order and slot hashes. A store failure is an error, not a verdict.
+/// Verifies every part's checksum, order and slot hashes. A store failure returns `Err`, rather than `Invalid`.
 pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
     let (mut chain, mut last) = (Verifier::default(), None);
     let listing = store.list()?;
@@ -95,7 +95,7 @@ pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
             Ok(download) => download.part,
         };
         match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.is_restoring))) {
-            Ok((cut, is_restoring)) => last = cut.map(|it| (it.time, is_restoring)).or(last),
+            Ok((point, is_restoring)) => last = point.map(|it| (it.time, is_restoring)).or(last),
             Err(damage @ Damage::UnknownFormat(_)) => {
                 let cause = damage_message(store, number, &damage);
                 return Err(Failure::general(format!("{cause}; use a newer release")));
@@ -126,7 +126,7 @@ fn read_parts(
     mut visit: impl FnMut(BackupFile<'_>) -> Result<bool, Failure>,
 ) -> Result<(Verifier, u64), Failure> {
     let count = store.list()?.expected_parts;
-    let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, Printer::new());
+    let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, ProgressPrinter::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
     for (download, number) in download_parts(store, 0..count) {
         let refuse = |cause| Failure::general(format!("{cause}; {remedy}"));
@@ -137,8 +137,9 @@ fn read_parts(
         total += file_bytes;
         let bytes = part.map_err(damaged)?;
         let part = chain.read(&bytes).map_err(damaged)?;
-        if let Some(cut) = &part.restore_point {
-            remedy = format!("{} can still be restored, with --cut {}", describe(cut), cut.number);
+        if let Some(point) = &part.restore_point {
+            remedy =
+                format!("{} can still be restored, with --cut {}", describe(point), point.number);
         }
         ticker
             .print_if_due(|| format!("reading: {number} of {count} parts, {}", format_size(total)));
@@ -152,7 +153,7 @@ fn read_parts(
 /// A backup that has been verified up to the selected restore point.
 pub(super) struct VerifiedBackup {
     pub(super) identity: BackupIds,
-    pub(super) point: RestorePoint,
+    pub(super) restore_point: RestorePoint,
     /// The times of all restore points up to and including the selected one.
     pub(super) restore_times: Vec<WallTime>,
     pub(super) bytes_read: u64,
@@ -182,43 +183,43 @@ impl VerifiedBackup {
                 newer = Some(serde_json::from_slice(json).map_err(damaged)?);
             }
             scratch.push(&part)?;
-            let Some(cut) = part.restore_point else { return Ok(true) };
-            if matches!(choice, Selector::At(time) if time < cut.time) {
-                too_late = Some(cut.time);
+            let Some(point) = part.restore_point else { return Ok(true) };
+            if matches!(choice, Selector::At(time) if time < point.time) {
+                too_late = Some(point.time);
                 return Ok(false);
             }
             scratch.commit();
             if !part.is_restoring {
-                whole = Some(cut.number);
+                whole = Some(point.number);
             }
             metadata = newer.take().or(metadata.take());
-            restore_times.push(cut.time);
-            Ok(choice != Selector::Number(chosen.insert(cut).number))
+            restore_times.push(point.time);
+            Ok(choice != Selector::Number(chosen.insert(point).number))
         })?;
         let problem = match (chosen, choice, too_late) {
-            (Some(cut), Selector::Number(number), _) if cut.number != number => {
-                format!("has no cut {number}; its last is {}", describe(&cut))
+            (Some(point), Selector::Number(number), _) if point.number != number => {
+                format!("has no cut {number}; its last is {}", describe(&point))
             }
-            (Some(cut), Selector::Newest | Selector::At(_), _) if whole != Some(cut.number) => {
+            (Some(point), Selector::Newest | Selector::At(_), _) if whole != Some(point.number) => {
                 let earlier =
                     whole.map_or("an earlier backup".to_owned(), |it| format!("--cut {it}"));
                 format!(
                     "has {}, which {MID_RESTORE_WARNING}; use {earlier}, or --cut {} to take it as it is",
-                    describe(&cut),
-                    cut.number
+                    describe(&point),
+                    point.number
                 )
             }
-            (Some(cut), ..) => {
-                let partial = (whole != Some(cut.number))
-                    .then(|| format!("{} {MID_RESTORE_WARNING}", describe(&cut)));
-                let warning = partial.or_else(|| gap_warning(choice, &cut, too_late));
+            (Some(point), ..) => {
+                let partial = (whole != Some(point.number))
+                    .then(|| format!("{} {MID_RESTORE_WARNING}", describe(&point)));
+                let warning = partial.or_else(|| gap_warning(choice, &point, too_late));
                 if let Some(warning) = &warning {
                     log(&format!("warning: {warning}"));
                 }
                 scratch.finish()?;
                 return Ok(Self {
                     identity: chain.identity(),
-                    point: cut,
+                    restore_point: point,
                     restore_times,
                     bytes_read,
                     metadata,
@@ -235,13 +236,14 @@ impl VerifiedBackup {
         Err(Failure::general(format!("{store} {problem}")))
     }
 
-    /// Rebuilds each slot once, in no fixed order, and passes it to `visit`. `doing` labels the progress lines.
+    /// Rebuilds each slot once, in no fixed order, and passes it to `visit`. `activity` labels the progress lines.
     pub(super) fn for_each_slot(
         &mut self,
-        doing: &str,
+        activity: &str,
         mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<KeyTotals, Failure> {
-        let (mut totals, mut ticker) = (KeyTotals { key_count: 0, digest: 0 }, Printer::new());
+        let (mut totals, mut ticker) =
+            (KeyTotals { key_count: 0, digest: 0 }, ProgressPrinter::new());
         let mut slots = 0;
         self.scratch.for_each_slot(&mut |content| {
             visit(content)?;
@@ -249,7 +251,8 @@ impl VerifiedBackup {
             totals.digest = totals.digest.wrapping_add(content.digest());
             slots += 1;
             let keys = totals.key_count;
-            ticker.print_if_due(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
+            ticker
+                .print_if_due(|| format!("{activity}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
             Ok(())
         })?;
         assert_eq!(slots, SLOT_COUNT, "each slot is in one batch");
@@ -258,9 +261,9 @@ impl VerifiedBackup {
 }
 
 /// Returns a warning if the backup does not cover the requested time. `next` is the next restore point's time.
-fn gap_warning(choice: Selector, cut: &RestorePoint, next: Option<WallTime>) -> Option<String> {
-    let Selector::At(asked) = choice else { return None };
-    let behind = Duration::from_micros(asked.0 - cut.time.0);
+fn gap_warning(choice: Selector, point: &RestorePoint, next: Option<WallTime>) -> Option<String> {
+    let Selector::At(requested) = choice else { return None };
+    let behind = Duration::from_micros(requested.0 - point.time.0);
     let place = match next {
         None if !behind.is_zero() => "after the last cut of the backup".to_owned(),
         Some(next) if behind > GAP_WARNING_THRESHOLD => {
@@ -268,8 +271,9 @@ fn gap_warning(choice: Selector, cut: &RestorePoint, next: Option<WallTime>) -> 
         }
         _ => return None,
     };
-    let (asked, cut, seconds) = (format_time(asked), describe(cut), behind.as_secs_f64());
-    Some(format!("{asked} is {place}: using {cut}, which lacks the writes of {seconds:.1} s"))
+    let (requested, point, seconds) =
+        (format_time(requested), describe(point), behind.as_secs_f64());
+    Some(format!("{requested} is {place}: using {point}, which lacks the writes of {seconds:.1} s"))
 }
 
 pub(super) struct KeyTotals {

@@ -15,18 +15,18 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{ClientError, Command, Rejection, Reply};
 use sunstar_kv::{SlotContent, SlotExport};
-use sunstar_placement::Criteria;
-use sunstar_remote::asking::PollTimer;
+use sunstar_placement::BackupFilter;
+use sunstar_remote::admin_request::PollTimer;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::version;
 
-use super::capacity::{Capacity, MemorySettings};
+use super::capacity::{CapacityCheck, MemorySettings};
 use super::dry_run::{self, DryRun};
-use super::links::LinkPool;
+use super::link_pool::LinkPool;
 use super::progress::{backoff, now, sleep_until, wall_time};
 use super::reading::{Selector, VerifiedBackup};
 use super::summary::{Summary, describe};
-use super::{arguments, choosing, roster, spreading};
+use super::{arguments, selection, spreading, users_and_settings};
 
 /// Appended to the backup ID in the restore-in-progress marker key if the newest scheduled backup was selected.
 /// Rerunning the command then resumes that backup, even if a newer one has appeared.
@@ -59,41 +59,42 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     };
     let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
-        choosing::select_backup(matches, &store, query, arguments::scratch_max(matches))?;
+        selection::select_backup(matches, &store, query, arguments::scratch_max(matches))?;
     let is_newest =
         origin.is_scheduled() && arguments::restore_point_choice(matches) == Selector::Newest;
     let suffix = if is_newest { NEWEST_BACKUP_SUFFIX } else { "" };
-    let (id, cut) = (format!("{:016x}{suffix}", backup.identity.backup_id), backup.point.clone());
+    let (id, point) =
+        (format!("{:016x}{suffix}", backup.identity.backup_id), backup.restore_point.clone());
     let (mut hashes, mut slot_bytes) = (vec![0; SLOT_COUNT.into()], vec![0; SLOT_COUNT.into()]);
     let checked = backup.for_each_slot("checking", |content| {
-        let (slot, export) = (content.slot(), build_export(content, &cut, Some(&id)));
+        let (slot, export) = (content.slot(), build_export(content, &point, Some(&id)));
         hashes[slot.position()] = export.content_hash();
         slot_bytes[slot.position()] =
-            dry_run.load(content, &export, cut.expiry_offsets.get(slot))?.bytes;
+            dry_run.load(content, &export, point.expiry_offsets.get(slot))?.bytes;
         Ok(())
     })?;
     origin.check_not_empty_if_ambiguous(checked.key_count)?;
     let limits = MemorySettings::read(matches, &master, backup.metadata.as_ref())?;
-    let lasting = if limits.evicts_keys() && limits.evicts_only_volatile() {
+    let unevictable = if limits.evicts_keys() && limits.evicts_only_volatile() {
         no_ttl_bytes(&mut backup, version)?
     } else {
         Vec::new()
     };
-    let capacity = Capacity::read(&master, &slot_bytes, &lasting, &limits)?;
+    let capacity = CapacityCheck::read(&master, &slot_bytes, &unevictable, &limits)?;
     spreading::spread_slots(&master, &capacity, arguments::timeout_from_args(matches))?;
     let eviction_warned = capacity.check(&master)?;
     let mut target = TargetCluster { eviction_warned, ..TargetCluster::scan_slots(&master)? };
     if !replaces {
         target.check_empty_or_resuming(Some(&id))?;
     }
-    let is_marked = target.clear_stale(&hashes, &cut, &id)?;
+    let is_marked = target.clear_stale_slots(&hashes, &point, &id)?;
     let mut is_intact = true;
     let totals = backup.for_each_slot("restoring", |content| {
         // Check the restore marker key before loading its slot, which rewrites it and would hide a `FLUSHALL`.
         if is_marked && content.slot() == Slot::of_key(MARKER) {
             is_intact = target.has_restore_marker(&id)?;
         }
-        target.load(content, &cut, Some(&id))
+        target.load(content, &point, Some(&id))
     });
     let totals = totals.map_err(add_unfinished_hint)?;
     target.drain_in_flight(0)?;
@@ -113,9 +114,10 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         )));
     }
     target.mark_restore_done(&id, is_intact)?;
-    let mut json = totals.to_json(&cut);
+    let mut json = totals.to_json(&point);
     json["warning"] = backup.warning.into();
-    let (users, settings) = roster::restore_users_and_settings(matches, &master, backup.metadata)?;
+    let (users, settings) =
+        users_and_settings::restore_users_and_settings(matches, &master, backup.metadata)?;
     (json["users"], json["settings"]) = (users.into(), settings.into());
     json["evicted_keys"] = evicted.into();
     let loss = (evicted > 0)
@@ -123,18 +125,18 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let more =
         (users + settings > 0).then(|| format!("\nrestored users: {users}, settings: {settings}"));
     let [loss, more] = [loss, more].map(Option::unwrap_or_default);
-    let text = format!("restored {}: {totals}{loss}{more}", describe(&cut));
+    let text = format!("restored {}: {totals}{loss}{more}", describe(&point));
     Ok(origin.add_to_summary(Summary { text, json }))
 }
 
 /// Returns, for each slot, the memory used by keys without a TTL.
 fn no_ttl_bytes(backup: &mut VerifiedBackup, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
     let mut dry_run = DryRun::new(version, WallTime(wall_time().0 + TTL_MAX.0));
-    let (cut, mut bytes) = (backup.point.clone(), vec![0; SLOT_COUNT.into()]);
+    let (point, mut bytes) = (backup.restore_point.clone(), vec![0; SLOT_COUNT.into()]);
     backup.for_each_slot("measuring", |content| {
-        let (slot, export) = (content.slot(), build_export(content, &cut, None));
+        let (slot, export) = (content.slot(), build_export(content, &point, None));
         bytes[slot.position()] =
-            dry_run.load(content, &export, cut.expiry_offsets.get(slot))?.bytes;
+            dry_run.load(content, &export, point.expiry_offsets.get(slot))?.bytes;
         Ok(())
     })?;
     Ok(bytes)
@@ -174,7 +176,7 @@ struct PendingLoad {
 impl TargetCluster {
     fn scan_slots(master: &MasterClient) -> Result<Self, Failure> {
         let (mut client, call) = (LinkPool::new(master)?.connect_client()?, call_of(["SLOTHASH"]));
-        let begun = now();
+        let started = now();
         loop {
             let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });
             let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
@@ -191,8 +193,8 @@ impl TargetCluster {
                         eviction_warned: false,
                     });
                 }
-                Err(_) if begun.elapsed() < UPGRADE_TIMEOUT => {
-                    sleep_until(now() + backoff(begun.elapsed(), SCAN_RETRY_DELAY));
+                Err(_) if started.elapsed() < UPGRADE_TIMEOUT => {
+                    sleep_until(now() + backoff(started.elapsed(), SCAN_RETRY_DELAY));
                 }
                 Err(cause) => {
                     return Err(Failure::general(format!(
@@ -204,11 +206,15 @@ impl TargetCluster {
     }
 
     /// Builds the criteria for selecting a scheduled backup: this cluster's ID and any restore to resume.
-    fn backup_criteria(&mut self) -> Result<Criteria, Failure> {
+    fn backup_criteria(&mut self) -> Result<BackupFilter, Failure> {
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
         let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
         let resumed_backup = id.and_then(|it| u64::from_str_radix(it, 16).ok());
-        Ok(Criteria { source: None, target_cluster: Some(self.client.cluster()), resumed_backup })
+        Ok(BackupFilter {
+            source: None,
+            target_cluster: Some(self.client.cluster()),
+            resumed_backup,
+        })
     }
 
     /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
@@ -233,10 +239,10 @@ impl TargetCluster {
     ) -> Result<u64, Failure> {
         // The restore marker can be evicted too, and must not be counted as a key of the backup.
         let id = self.client.get(MARKER).map_err(unfinished_error)?.value.map(|_| id);
-        let (slots, cut) = (&self.slots, backup.point.clone());
+        let (slots, point) = (&self.slots, backup.restore_point.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];
         let date_ms = |slot: Slot| {
-            slots[slot.position()].now_ms.saturating_add_signed(cut.expiry_offsets.get(slot))
+            slots[slot.position()].now_ms.saturating_add_signed(point.expiry_offsets.get(slot))
         };
         let Some(date_ms) = Slot::all().filter(|&it| has_changed(it)).map(date_ms).max() else {
             return Ok(0);
@@ -247,8 +253,8 @@ impl TargetCluster {
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {
-                let export = build_export(content, &cut, id);
-                let left = dry_run.load(content, &export, cut.expiry_offsets.get(slot))?;
+                let export = build_export(content, &point, id);
+                let left = dry_run.load(content, &export, point.expiry_offsets.get(slot))?;
                 lost += left.key_count.saturating_sub(slots[slot.position()].key_count);
             }
             Ok(())
@@ -258,10 +264,10 @@ impl TargetCluster {
 
     /// Sets the restore marker and empties the slots that do not match `hashes`, so that old keys do not occupy memory
     /// that the restore needs. Returns whether the marker could be set.
-    fn clear_stale(
+    fn clear_stale_slots(
         &mut self,
         hashes: &[u64],
-        cut: &RestorePoint,
+        point: &RestorePoint,
         id: &str,
     ) -> Result<bool, Failure> {
         let (mut is_marked, mut emptied) = (self.try_mark_restoring(id)?, 0_u32);
@@ -269,7 +275,7 @@ impl TargetCluster {
             if self.slots[slot.position()].hash != hashes[slot.position()] {
                 let empty = SlotContent::new(slot);
                 let marker = is_marked.then_some(id);
-                self.load(&empty, cut, marker)?;
+                self.load(&empty, point, marker)?;
                 // Retry writing the restore marker, or a backup would treat the half-emptied cluster as complete.
                 if !is_marked && self.slots[slot.position()].key_count > 0 {
                     emptied += 1;
@@ -282,9 +288,9 @@ impl TargetCluster {
         }
         self.drain_in_flight(0)?;
         // Memory freed by one group becomes available to other groups only after a delay.
-        let mut pauses = PollTimer::with_timeout(MEMORY_RECLAIM_TIMEOUT);
+        let mut timer = PollTimer::with_timeout(MEMORY_RECLAIM_TIMEOUT);
         while !self.try_mark_restoring(id)? {
-            if !pauses.wait() {
+            if !timer.wait() {
                 return Ok(false);
             }
         }
@@ -330,16 +336,16 @@ impl TargetCluster {
     fn load(
         &mut self,
         content: &SlotContent,
-        cut: &RestorePoint,
+        point: &RestorePoint,
         id: Option<&str>,
     ) -> Result<(), Failure> {
-        let (slot, export) = (content.slot(), build_export(content, cut, id));
+        let (slot, export) = (content.slot(), build_export(content, point, id));
         let (hash, key_count) = (export.content_hash(), export.key_count());
         if std::mem::replace(&mut self.slots[slot.position()].hash, hash) == hash {
             return Ok(());
         }
         for (number, (call, is_last)) in
-            dry_run::load_commands(&export, cut.expiry_offsets.get(slot)).enumerate()
+            dry_run::load_commands(&export, point.expiry_offsets.get(slot)).enumerate()
         {
             let command = Command::CallSlot { slot, call: &call, reads: false };
             let ticket = self.client.submit(command).map_err(unfinished_error)?;
@@ -379,11 +385,11 @@ impl TargetCluster {
 }
 
 /// Prepares a slot's content for loading. `id` is the value of the restore marker, if one is to be included.
-fn build_export(content: &SlotContent, cut: &RestorePoint, id: Option<&str>) -> SlotExport {
+fn build_export(content: &SlotContent, point: &RestorePoint, id: Option<&str>) -> SlotExport {
     // Loading a slot first empties it, so the restore marker key must be part of the loaded data.
     let marker =
         id.filter(|_| content.slot() == Slot::of_key(MARKER)).map(|id| (MARKER, id.as_bytes()));
-    content.export_for_restore(cut.time.0, marker)
+    content.export_for_restore(point.time.0, marker)
 }
 
 fn await_slot_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, String> {

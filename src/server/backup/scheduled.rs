@@ -20,10 +20,10 @@ use sunstar_base::{ClusterId, WallTime};
 use self::child::ChildProcess;
 use self::messages::{Operation, STALL_TIMEOUT};
 pub use self::worker::maybe_run_worker;
-use super::links::LinkPool;
-use super::rate::Rate;
-use super::taking::{Options, back_up_to_sink};
-use super::uploads::Sink;
+use super::backup_run::{BackupOptions, back_up_to_sink};
+use super::link_pool::LinkPool;
+use super::rate_limit::RateLimit;
+use super::uploads::PartSink;
 
 /// Creates the backend with which a node takes, verifies and deletes scheduled backups.
 pub const BACKEND_FACTORY: Archiver = || Box::new(WorkerClient { child: None });
@@ -35,7 +35,7 @@ struct WorkerClient {
 }
 
 /// A new backup that is written through the child process.
-struct Upload<'a> {
+struct WorkerUpload<'a> {
     worker: &'a mut WorkerClient,
     location: &'a str,
 }
@@ -70,11 +70,13 @@ impl BackupStores for WorkerClient {
 
     fn take(&mut self, source: BackupSource, location: &str) -> Result<(WallTime, u64), String> {
         let (links, metadata) = (LinkPool::from_source(&source), source.users_and_settings);
-        let rate_limit = Rate::parse(source.backup_rate);
-        let job = Options { rate_limit, timeout: STALL_TIMEOUT, metadata, reporter: None };
-        let (cut, bytes) = back_up_to_sink(links, Upload { worker: self, location }, job)
-            .map_err(|failure| failure.text)?;
-        Ok((cut.time, bytes))
+        let rate_limit = RateLimit::parse(source.backup_rate);
+        let options =
+            BackupOptions { rate_limit, timeout: STALL_TIMEOUT, metadata, reporter: None };
+        let (point, bytes) =
+            back_up_to_sink(links, WorkerUpload { worker: self, location }, options)
+                .map_err(|failure| failure.text)?;
+        Ok((point.time, bytes))
     }
 
     fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String> {
@@ -90,7 +92,7 @@ impl BackupStores for WorkerClient {
     }
 }
 
-impl Sink for Upload<'_> {
+impl PartSink for WorkerUpload<'_> {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
         self.worker.call(Operation::Write { number, packs }, self.location, &part)
     }

@@ -8,9 +8,9 @@ use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 
-use super::batches::{Batch, SlotIndex, total_part_reads};
+use super::batches::{SlotBatch, SlotIndex, total_part_reads};
 use super::downloads::download_parts;
-use super::progress::{Printer, format_size, log};
+use super::progress::{ProgressPrinter, format_size, log};
 use super::spool::{Spool, interleaved_buckets};
 use super::store::Store;
 
@@ -29,7 +29,7 @@ pub(super) struct ScratchSpace {
     /// The number of backup files up to and including the selected restore point.
     committed_parts: usize,
     /// The batches in which slots are reread from the store. Empty if all slots fit in the temporary file.
-    batches: Vec<Batch>,
+    batches: Vec<SlotBatch>,
 }
 
 impl ScratchSpace {
@@ -49,12 +49,12 @@ impl ScratchSpace {
         })
     }
 
-    /// Adds the backup's next part.
+    /// Indexes the next backup file's chunks, and spools them while they fit within the size limit.
     pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
         for &(slot, piece) in &part.chunks {
             self.slot_index.add(slot, self.checksums.len() as u64, Spool::stored_size(piece));
             self.bytes += Spool::stored_size(piece);
-            if self.fits() {
+            if self.is_within_limit() {
                 self.spool.push(slot, piece)?;
             } else {
                 self.spool.record_txn_outcomes(piece);
@@ -72,7 +72,7 @@ impl ScratchSpace {
 
     /// Splits the slots into batches if they exceed the limit. Call it after the last part has been pushed.
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
-        if self.fits() {
+        if self.is_within_limit() {
             return Ok(());
         }
         let largest = self.slot_index.slot_bytes_max();
@@ -96,7 +96,7 @@ impl ScratchSpace {
 
     /// Returns the spool with all slots. Panics if the backup exceeded the size limit.
     pub(super) fn into_spool(self) -> Spool {
-        assert!(self.fits(), "{} bytes exceed {}", self.bytes, self.bytes_max);
+        assert!(self.is_within_limit(), "{} bytes exceed {}", self.bytes, self.bytes_max);
         self.spool
     }
 
@@ -105,7 +105,7 @@ impl ScratchSpace {
         &mut self,
         visit: &mut dyn FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        if self.fits() {
+        if self.is_within_limit() {
             return self.rebuild_slots(&SlotSet::full(), visit);
         }
         for batch in 0..self.batches.len() {
@@ -115,7 +115,7 @@ impl ScratchSpace {
         Ok(())
     }
 
-    const fn fits(&self) -> bool {
+    const fn is_within_limit(&self) -> bool {
         self.bytes <= self.bytes_max
     }
 
@@ -131,7 +131,7 @@ impl ScratchSpace {
 
     /// Replaces the spool's contents with the batch at `position`. Returns the batch's slots.
     fn load_batch(&mut self, position: usize) -> Result<SlotSet, Failure> {
-        let (batch, mut ticker) = (&self.batches[position], Printer::new());
+        let (batch, mut ticker) = (&self.batches[position], ProgressPrinter::new());
         let slots: SlotSet = batch.slots.iter().copied().collect();
         self.spool.clear();
         let numbers = batch.parts().take_while(|&it| it < self.committed_parts as u64);

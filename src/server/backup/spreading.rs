@@ -8,26 +8,26 @@ use std::time::Duration;
 use sunstar_admin::{GroupError, GroupPlacement, PlacementOperation, PlacementView};
 use sunstar_cli::failure::Failure;
 use sunstar_placement::Layout;
-use sunstar_remote::asking::PollTimer;
+use sunstar_remote::admin_request::PollTimer;
 use sunstar_remote::master::MasterClient;
 
-use super::allotment::{self, FULL_UTILIZATION, Owner};
-use super::capacity::Capacity;
+use super::capacity::CapacityCheck;
 use super::progress::log;
+use super::slot_assignment::{self, FULL_UTILIZATION, SlotOwner};
 
 /// The node memory utilization above which slots are spread up front, so that none migrates mid-restore.
 const SPREAD_AT_UTILIZATION: u64 = FULL_UTILIZATION / 4 * 3;
 
-/// The memory utilization above which a restore places slots by size. High, as that ends automatic rebalancing.
+/// The memory utilization above which a restore places slots by size. It is high, as doing so ends auto-balancing.
 const PLACE_BY_SIZE_THRESHOLD: u64 = FULL_UTILIZATION / 100 * 97;
 
 /// The minimum drop in peak utilization that justifies moving slots when the backup already fits.
 const UTILIZATION_GAIN_MIN: u64 = FULL_UTILIZATION / 20;
 
-/// Moves slots if that makes the backup fit. No key changes. `timeout`: how long a move may make no progress.
+/// Migrates slots, without changing keys, if that makes the backup fit. `timeout` limits the time without progress.
 pub(super) fn spread_slots(
     master: &MasterClient,
-    capacity: &Capacity<'_>,
+    capacity: &CapacityCheck<'_>,
     timeout: Duration,
 ) -> Result<(), Failure> {
     let mut view = master.placement()?;
@@ -59,20 +59,26 @@ pub(super) fn spread_slots(
 }
 
 /// Returns a better slot assignment that fits the backup, if the current one fills a node beyond `share_max`.
-fn rebalance(view: &PlacementView, capacity: &Capacity<'_>, share_max: u64) -> Option<Vec<Owner>> {
-    let (present, rooms) = (allotment::current_owners(view), capacity.node_capacities());
-    let peak = |owners: &[Owner]| allotment::peak_usage(owners, capacity.slot_bytes, &rooms);
+fn rebalance(
+    view: &PlacementView,
+    capacity: &CapacityCheck<'_>,
+    share_max: u64,
+) -> Option<Vec<SlotOwner>> {
+    let (present, capacities) = (slot_assignment::current_owners(view), capacity.node_capacities());
+    let peak = |owners: &[SlotOwner]| {
+        slot_assignment::peak_usage(owners, capacity.slot_bytes, &capacities)
+    };
     let before = Some(peak(&present)).filter(|&it| it > share_max)?;
-    let even = allotment::balance_slots(&present, capacity.slot_bytes, &rooms)?;
-    let gains =
-        peak(&even).saturating_add(UTILIZATION_GAIN_MIN) <= before || !capacity.fits(&present);
-    (gains && capacity.fits(&even)).then_some(even)
+    let balanced = slot_assignment::balance_slots(&present, capacity.slot_bytes, &capacities)?;
+    let improves =
+        peak(&balanced).saturating_add(UTILIZATION_GAIN_MIN) <= before || !capacity.fits(&present);
+    (improves && capacity.fits(&balanced)).then_some(balanced)
 }
 
 /// Returns how many groups to add so that all nodes hold equally many replicas, if the backup can fit only that way.
 /// Nodes that joined while the slots were kept in few groups hold no replicas.
-fn groups_to_add(view: &PlacementView, capacity: &Capacity<'_>) -> Option<u32> {
-    let (present, rooms) = (allotment::current_owners(view), capacity.node_capacities());
+fn groups_to_add(view: &PlacementView, capacity: &CapacityCheck<'_>) -> Option<u32> {
+    let (present, capacities) = (slot_assignment::current_owners(view), capacity.node_capacities());
     if capacity.fits(&present) || rebalance(view, capacity, FULL_UTILIZATION).is_some() {
         return None;
     }
@@ -80,11 +86,11 @@ fn groups_to_add(view: &PlacementView, capacity: &Capacity<'_>) -> Option<u32> {
     let (total, largest) =
         (capacity.slot_bytes.iter().sum::<u64>(), capacity.slot_bytes.iter().max()?);
     // Cap each node's capacity at the backup's size, because no node holds a slot twice.
-    let room: u64 = rooms.values().map(|&it| it.min(total)).sum();
-    let could_fit = total * replicas as u64 <= room
-        && rooms.values().filter(|&it| it >= largest).count() >= replicas;
-    let lacking = present.len().checked_next_multiple_of(rooms.len())? - present.len();
-    u32::try_from(lacking).ok().filter(|&it| it > 0 && could_fit)
+    let total_capacity: u64 = capacities.values().map(|&it| it.min(total)).sum();
+    let could_fit = total * replicas as u64 <= total_capacity
+        && capacities.values().filter(|&it| it >= largest).count() >= replicas;
+    let missing = present.len().checked_next_multiple_of(capacities.len())? - present.len();
+    u32::try_from(missing).ok().filter(|&it| it > 0 && could_fit)
 }
 
 /// Applies shard map changes and waits for the migrations to finish. A rejected change skips the rest but is not an
@@ -96,14 +102,14 @@ fn change_placement(
 ) -> Result<PlacementView, Failure> {
     for operation in operations {
         match master.request(&operation) {
-            Err(why) if !why.has_reason(GroupError::NoChange) => {
-                log(&format!("warning: the slots cannot be moved: {}", why.text()));
+            Err(error) if !error.has_reason(GroupError::NoChange) => {
+                log(&format!("warning: the slots cannot be moved: {}", error.text()));
                 break;
             }
             _ => {}
         }
     }
-    let (mut pauses, mut last) = (PollTimer::with_timeout(timeout), Vec::new());
+    let (mut timer, mut last) = (PollTimer::with_timeout(timeout), Vec::new());
     loop {
         let view = master.placement()?;
         let is_settled = |group: &GroupPlacement| {
@@ -115,9 +121,9 @@ fn change_placement(
             return Ok(view);
         }
         if pending != last {
-            (pauses, last) = (PollTimer::with_timeout(timeout), pending);
+            (timer, last) = (PollTimer::with_timeout(timeout), pending);
         }
-        if !pauses.wait() {
+        if !timer.wait() {
             return Err(Failure::unreachable(
                 "slots are still moving, and the keys are unchanged; run the command again when `sunstar ctl health` passes",
             ));

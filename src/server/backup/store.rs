@@ -15,8 +15,8 @@ use sunstar_placement::{BackupName, has_ignored_suffix};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
-use super::outage::{ErrorKind, RetryPolicy, StoreError, is_retryable};
-use super::{directory, variables};
+use super::store_retry::{ErrorKind, RetryPolicy, StoreError, is_retryable};
+use super::{directory, env_vars};
 
 /// The advice added to error messages about a store outage.
 pub(super) const RETRY_HINT: &str = "run the command again when the store is back";
@@ -88,7 +88,7 @@ impl Store {
             return Self::open(location, retries)?.delete_objects();
         };
         for name in delete_step(path.clone(), retries, directory::list_names)?.iter().rev() {
-            // A half-written part has a `#` suffix after its name.
+            // Also delete partly written backup files, whose names have a `#` suffix.
             if name.split('#').next().and_then(parse_file_number).is_some() {
                 delete_step(path.join(name), retries, |file| std::fs::remove_file(file))?;
             }
@@ -141,8 +141,9 @@ impl Store {
     fn open_or_create(location: &str, retries: RetryPolicy) -> Result<Self, Failure> {
         use std::os::unix::fs::DirBuilderExt;
         if let Some(directory) = directory_of(location) {
-            let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-            made.and_then(|()| directory::sync_directory(&directory.join("..")))
+            let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+            created
+                .and_then(|()| directory::sync_directory(&directory.join("..")))
                 .map_err(|error| Failure::general(format!("cannot create {location}: {error}")))?;
         }
         Self::open_existing(location, retries)
@@ -275,8 +276,8 @@ impl Store {
             if !matches!(error, object_store::Error::NotFound { .. }) {
                 return StoreError::new(format!("cannot read {name}: {error}"), is_transient);
             }
-            let may_come = is_transient || is_added && self.directory.is_none();
-            let kind = if may_come { ErrorKind::Transient } else { ErrorKind::Missing };
+            let may_appear = is_transient || is_added && self.directory.is_none();
+            let kind = if may_appear { ErrorKind::Transient } else { ErrorKind::Missing };
             StoreError { cause: format!("{name} is missing"), kind }
         };
         let object = self.runtime.block_on(self.objects.get(&self.path(number))).map_err(failed)?;
@@ -360,7 +361,7 @@ fn open_object_store(location: &str) -> Result<StoreAndPrefix, Box<dyn Error>> {
     };
     // Installing fails only if a crypto provider is already installed.
     let _ = Arc::unwrap_or_clone(sunstar_tls::provider()).install_default();
-    Ok(object_store::parse_url_opts(&url, variables::read_env_vars(prefix)?)?)
+    Ok(object_store::parse_url_opts(&url, env_vars::read_env_vars(prefix)?)?)
 }
 
 #[cfg(test)]

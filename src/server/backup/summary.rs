@@ -15,8 +15,8 @@ pub(super) struct Summary {
     pub(super) json: Value,
 }
 
-pub(super) fn describe(cut: &RestorePoint) -> String {
-    format!("cut {} of {}", cut.number, format_time(cut.time))
+pub(super) fn describe(point: &RestorePoint) -> String {
+    format!("cut {} of {}", point.number, format_time(point.time))
 }
 
 pub(super) fn print_result(

@@ -17,7 +17,7 @@ const CONCURRENCY_MAX: usize = 16;
 const SLOW_UPLOAD_THRESHOLD: Duration = Duration::from_secs(4);
 
 /// A destination for backup parts. Both methods return the bytes stored since the last call to either.
-pub(super) trait Sink {
+pub(super) trait PartSink {
     /// Starts storing the next backup file, compressed if `packs` is true.
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String>;
     /// Waits until all backup files written so far are durable.
@@ -72,10 +72,10 @@ impl Uploads {
     }
 }
 
-impl Sink for Uploads {
+impl PartSink for Uploads {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
         let stored = self.drain_in_flight(self.concurrency - 1)?;
-        let ((done, newest), mut store, begun) = (mpsc::channel(), self.store.clone(), now());
+        let ((done, newest), mut store, started) = (mpsc::channel(), self.store.clone(), now());
         let previous =
             self.last_upload_done.replace(newest).filter(|_| self.order == UploadOrder::Sequential);
         store.pending_parts = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
@@ -87,7 +87,7 @@ impl Sink for Uploads {
             let bytes = file.len() as u64;
             store.put(number, file).map_err(|error| error.cause)?;
             _ = done.send(());
-            Ok((bytes, begun.elapsed()))
+            Ok((bytes, started.elapsed()))
         };
         let thread = thread::Builder::new().name("backup-upload".to_owned()).spawn(upload);
         self.in_flight
@@ -103,7 +103,7 @@ impl Sink for Uploads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outage::RetryPolicy;
+    use crate::store_retry::RetryPolicy;
 
     /// Uploads 40 backup files to a directory. Returns the bytes reported and the number of files found afterwards.
     fn upload_test_files(

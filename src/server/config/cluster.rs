@@ -1,4 +1,4 @@
-//! The cluster a node is started into: its initial nodes and their addresses.
+//! Parses and formats the list of a cluster's initial nodes and their addresses.
 
 use sunstar_base::collections::ColdSort;
 use sunstar_cli::with_default_host;
@@ -30,8 +30,10 @@ pub(crate) fn format_nodes(nodes: &[NodeInfo]) -> String {
 }
 
 fn parse_node(text: &str) -> Result<NodeInfo, String> {
-    let wrong = |what: &str| {
-        format!("`{text}`: {what}; write each node as n1=host:7401/host:7400 (peer/client address)")
+    let wrong = |problem: &str| {
+        format!(
+            "`{text}`: {problem}; write each node as n1=host:7401/host:7400 (peer/client address)"
+        )
     };
     let (id, addresses) = text.trim().split_once('=').ok_or_else(|| wrong("no `=`"))?;
     let id: NodeId = id.parse().map_err(|error| wrong(&format!("{error}")))?;

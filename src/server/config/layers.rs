@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use sunstar_cli::failure::Failure;
-use sunstar_cli::nearest::nearest;
+use sunstar_cli::suggestions::nearest;
 use toml::{Table, Value};
 
 use super::settings::{SETTINGS, Setting, setting_index};
@@ -15,7 +15,7 @@ use super::synonyms::find_setting;
 use super::types::TomlType;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum SettingOrigin {
     Default,
     /// The value was recorded in the given data directory at the node's first start.
     FirstStart(PathBuf),
@@ -24,7 +24,7 @@ pub(crate) enum Origin {
     Flag(&'static str),
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => write!(f, "default"),
@@ -40,7 +40,7 @@ impl fmt::Display for Origin {
 pub(crate) struct RawValue {
     /// The value in command-line syntax.
     pub(crate) text: String,
-    pub(crate) origin: Origin,
+    pub(crate) origin: SettingOrigin,
 }
 
 /// The unparsed value of every setting, merged from flags, environment and file.
@@ -100,7 +100,7 @@ impl Layers {
     /// which may have changed. It overrides only the default, so call this last.
     pub(crate) fn add_first_start(&mut self, path: &Path, groups: u32) {
         let found = setting_index("cluster.groups").expect("a setting of the table");
-        let origin = Origin::FirstStart(path.to_owned());
+        let origin = SettingOrigin::FirstStart(path.to_owned());
         self.values[found].get_or_insert(RawValue { text: groups.to_string(), origin });
     }
 
@@ -123,12 +123,13 @@ impl Layers {
                 let text = to_flag_text(value).ok_or_else(|| ConfigError::InvalidValue {
                     setting: name,
                     text: value.to_string(),
-                    origin: Origin::File(path.to_owned()).to_string(),
+                    origin: SettingOrigin::File(path.to_owned()).to_string(),
                     cause: "write a text, a whole number, true or false, or a list of texts"
                         .to_owned(),
                 })?;
                 self.file_values[found] = Some(text.clone());
-                self.values[found] = Some(RawValue { text, origin: Origin::File(path.to_owned()) });
+                self.values[found] =
+                    Some(RawValue { text, origin: SettingOrigin::File(path.to_owned()) });
             }
         }
         Ok(())
@@ -143,7 +144,8 @@ impl Layers {
         for (name, text) in variables {
             match SETTINGS.iter().position(|setting| setting.env_variable() == name) {
                 Some(found) => {
-                    self.values[found] = Some(RawValue { text, origin: Origin::Environment(name) });
+                    self.values[found] =
+                        Some(RawValue { text, origin: SettingOrigin::Environment(name) });
                 }
                 None => warnings.extend(unknown_variable_warning(&name, &text)),
             }
@@ -154,15 +156,17 @@ impl Layers {
     /// Adds a command-line flag. Flags have the highest precedence, so add them after the file and the environment.
     pub(crate) fn add_flag(&mut self, setting: &'static Setting, text: &str) {
         let found = setting_index(setting.name).expect("a setting of the table");
-        let origin = Origin::Flag(setting.flag);
+        let origin = SettingOrigin::Flag(setting.flag);
         self.values[found] = Some(RawValue { text: text.to_owned(), origin });
     }
 
     /// Returns the value supplied for the setting `name`, or else its default, which may be empty.
     pub(crate) fn get(&self, name: &str) -> RawValue {
         let found = setting_index(name).expect("a setting of the table");
-        let default =
-            || RawValue { text: SETTINGS[found].default.to_owned(), origin: Origin::Default };
+        let default = || RawValue {
+            text: SETTINGS[found].default.to_owned(),
+            origin: SettingOrigin::Default,
+        };
         self.values[found].clone().unwrap_or_else(default)
     }
 
@@ -175,7 +179,7 @@ impl Layers {
 
     /// Returns whether a flag, a variable or the file sets the setting `name`.
     pub(super) fn is_set(&self, name: &str) -> bool {
-        !matches!(self.get(name).origin, Origin::Default | Origin::FirstStart(_))
+        !matches!(self.get(name).origin, SettingOrigin::Default | SettingOrigin::FirstStart(_))
     }
 
     /// Returns the explicitly set settings whose values differ in `newer`.
@@ -189,7 +193,7 @@ impl Layers {
     pub(crate) fn overridden_settings(
         &self,
         newer: &Self,
-    ) -> impl Iterator<Item = (&'static str, Origin)> {
+    ) -> impl Iterator<Item = (&'static str, SettingOrigin)> {
         let files = self.file_values.iter().zip(&newer.file_values);
         SETTINGS.iter().zip(files).filter_map(|(setting, (before, now))| {
             let RawValue { text, origin } = newer.get(setting.name);
@@ -203,7 +207,7 @@ fn to_flag_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(number) => Some(number.to_string()),
-        Value::Boolean(truth) => Some(truth.to_string()),
+        Value::Boolean(boolean) => Some(boolean.to_string()),
         Value::Array(items) => {
             let texts: Option<Vec<String>> = items.iter().map(to_flag_text).collect();
             texts.map(|texts| texts.join(","))
@@ -307,7 +311,7 @@ mod tests {
         assert_eq!(layers.get("node.id").text, "n3");
         layers.add_flag(setting_by_name("node.id"), "n4");
         let given = layers.get("node.id");
-        assert_eq!((given.text.as_str(), given.origin), ("n4", Origin::Flag("node-id")));
+        assert_eq!((given.text.as_str(), given.origin), ("n4", SettingOrigin::Flag("node-id")));
         assert_eq!(layers.get("reactor.smp").origin.to_string(), "file x.toml");
     }
 

@@ -1,6 +1,6 @@
 //! Parses the log level and log filters.
 
-use sunstar_cli::nearest::nearest;
+use sunstar_cli::suggestions::nearest;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 

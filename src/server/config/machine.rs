@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-use super::control_group::CgroupLimits;
+use super::cgroup::CgroupLimits;
 use super::cpu_list;
 
 /// The CPUs and memory available to this process.
@@ -26,8 +26,8 @@ impl Machine {
         // An LXC container may show its memory limit only in `/proc/meminfo`.
         let shown = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_memory(&text));
         let physical = shown.map_or(physical, |bytes| bytes.min(physical));
-        let allowance = CgroupLimits::detect(|path| fs::read_to_string(path).ok());
-        Self::with_limits(allowed_cpus(), physical, allowance)
+        let limits = CgroupLimits::detect(|path| fs::read_to_string(path).ok());
+        Self::with_limits(allowed_cpus(), physical, limits)
     }
 
     pub(crate) fn check_cpus_allowed(&self, cpus: &[usize]) -> Result<(), String> {
@@ -53,11 +53,11 @@ impl Machine {
         })
     }
 
-    fn with_limits(cpus: Vec<usize>, physical: u64, allowance: CgroupLimits) -> Self {
+    fn with_limits(cpus: Vec<usize>, physical: u64, limits: CgroupLimits) -> Self {
         // Round down, because a core on a fractional CPU quota would be throttled in the middle of its event loop.
-        let whole = allowance.millicpus.and_then(|cpus| usize::try_from(cpus / 1_000).ok());
+        let whole = limits.millicpus.and_then(|cpus| usize::try_from(cpus / 1_000).ok());
         let cpu_quota = whole.map(|whole| whole.max(1)).filter(|&whole| whole < cpus.len());
-        let memory_bytes = allowance.memory_bytes.map_or(physical, |it| it.min(physical));
+        let memory_bytes = limits.memory_bytes.map_or(physical, |it| it.min(physical));
         Self { cpus, cpu_quota, memory_bytes }
     }
 }
@@ -94,8 +94,8 @@ mod tests {
     #[test]
     fn cgroup_limits_reduce_cpus_and_memory() {
         let machine = |millicpus, memory| {
-            let allowance = CgroupLimits { millicpus: Some(millicpus), memory_bytes: Some(memory) };
-            Machine::with_limits((0..8).collect(), 1 << 34, allowance)
+            let limits = CgroupLimits { millicpus: Some(millicpus), memory_bytes: Some(memory) };
+            Machine::with_limits((0..8).collect(), 1 << 34, limits)
         };
         for (millicpus, quota) in
             [(500, Some(1)), (1_500, Some(1)), (7_999, Some(7)), (8_000, None), (64_000, None)]

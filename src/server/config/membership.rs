@@ -21,7 +21,7 @@ pub(crate) struct InitialCluster {
     pub(crate) nodes: Vec<NodeInfo>,
     /// The hash of the cluster's name, its initial nodes and the lane count of `shard_map`.
     pub(crate) identity_hash: Founders,
-    /// The lane counts with which the cluster may have been created.
+    /// The possible numbers of lanes (Raft logs per group) with which the cluster was created.
     pub(crate) lane_counts: InitialLaneCounts,
     pub(crate) group_count: u32,
     /// Whether the group count was derived from this machine's CPU count instead of being configured.
@@ -41,13 +41,13 @@ pub(crate) struct JoinConfig {
 impl Membership {
     /// Determines the node's membership, and writes the defaults that depend on it into `settings`.
     pub(super) fn resolve(settings: &mut Settings, layers: &Layers) -> Result<Self, ConfigError> {
-        let here = NodeInfo {
+        let local = NodeInfo {
             id: settings.node.node,
             client_address: settings.node.client_addr.to_string(),
             peer_address: settings.node.peer_addr.to_string(),
         };
         let Some(seed_address) = settings.join_address.clone() else {
-            let first = initial_cluster(here, settings, layers)?;
+            let first = initial_cluster(local, settings, layers)?;
             check_replicas(settings, first.shard_map.nodes.len(), layers)?;
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
             // An explicit `--groups` turns automatic placement off by default, so that all requested groups are used.
@@ -57,7 +57,7 @@ impl Membership {
             settings.group_count = Some(first.group_count);
             return Ok(Self::Initial(Box::new(first)));
         };
-        let node = joining_node(here, settings, layers)?;
+        let node = joining_node(local, settings, layers)?;
         settings.group_count = None;
         settings.join_advertised = Some((node.peer_address.clone(), node.client_address.clone()));
         let zone = Some(settings.node.zone.clone()).filter(|zone| !zone.is_empty());
@@ -79,9 +79,9 @@ impl Membership {
     }
 }
 
-/// Builds the configuration of a new cluster. `here` has this node's listen addresses.
+/// Builds the configuration of a new cluster. `local` has this node's listen addresses.
 fn initial_cluster(
-    here: NodeInfo,
+    local: NodeInfo,
     settings: &Settings,
     layers: &Layers,
 ) -> Result<InitialCluster, ConfigError> {
@@ -90,13 +90,13 @@ fn initial_cluster(
         return Err(layers.error("cluster.join_as", cause));
     }
     let is_alone = settings.initial_nodes.is_empty();
-    if is_alone && cluster::is_wildcard(&here.client_address) {
+    if is_alone && cluster::is_wildcard(&local.client_address) {
         let cause = "clients must be told where to go, and a wildcard is no destination: name \
                      this node as they reach it, --initial-nodes n1=HOST:PORT/HOST:PORT";
         return Err(layers.error("network.client_addr", cause));
     }
-    let node = here.id;
-    let nodes = if is_alone { vec![here] } else { settings.initial_nodes.clone() };
+    let node = local.id;
+    let nodes = if is_alone { vec![local] } else { settings.initial_nodes.clone() };
     if nodes.iter().all(|other| other.id != node) {
         let cause = format!(
             "this node, {node}, is not among them: add it, set --node-id, or, if the cluster \
@@ -151,7 +151,7 @@ fn resolve_lanes(
             data_dir.display()
         ));
     }
-    let Some(founders) = lanes.founders(count) else {
+    let Some(identity) = lanes.founders(count) else {
         return Err(if nodes < usize::from(count) {
             format!(
                 "each lane is led by another node, and the cluster begins with {nodes}: lower it, or list more in \
@@ -172,7 +172,7 @@ fn resolve_lanes(
     if found.is_none() && count > 1 && !version_max.rules().founds_with_lanes() {
         return Err("earlier releases refuse the identity of such a cluster: drop this or --cluster-version-max".to_owned());
     }
-    Ok((count, founders))
+    Ok((count, identity))
 }
 
 /// Rejects more replicas than initial nodes, but only for a new cluster, since an existing one may have grown.
@@ -193,9 +193,9 @@ fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<
     }
 }
 
-/// Returns a joining node's advertised addresses. `here` has its listen addresses.
+/// Returns a joining node's advertised addresses. `local` has its listen addresses.
 fn joining_node(
-    here: NodeInfo,
+    local: NodeInfo,
     settings: &Settings,
     layers: &Layers,
 ) -> Result<NodeInfo, ConfigError> {
@@ -215,15 +215,15 @@ fn joining_node(
         return Err(layers.error("cluster.lanes", cause));
     }
     if let Some((peer_address, client_address)) = settings.join_advertised.clone() {
-        return Ok(NodeInfo { client_address, peer_address, ..here });
+        return Ok(NodeInfo { client_address, peer_address, ..local });
     }
     let (client, peer) = ("network.client_addr", "network.peer_addr");
-    for (name, address) in [(client, &here.client_address), (peer, &here.peer_address)] {
+    for (name, address) in [(client, &local.client_address), (peer, &local.peer_address)] {
         if cluster::is_wildcard(address) {
             let cause = "others must be told where to go, and a wildcard is no destination: say \
                          how this node is reached, --join-as HOST:PEERPORT/HOST:CLIENTPORT";
             return Err(layers.error(name, cause));
         }
     }
-    Ok(here)
+    Ok(local)
 }

@@ -8,9 +8,9 @@
 //!               Config                         resources, membership, ports, security: checked together
 //! ```
 
+pub(crate) mod cgroup;
 pub(crate) mod cluster;
 pub(crate) mod commands;
-pub(crate) mod control_group;
 pub(crate) mod cpu_list;
 pub(crate) mod layers;
 pub(crate) mod log_filter;
@@ -66,7 +66,7 @@ impl Config {
     pub(crate) fn from_layers(layers: &Layers, machine: &Machine) -> Result<Self, ConfigError> {
         let mut settings = Settings::default();
         for setting in SETTINGS {
-            let read = setting.value.set(&mut settings, &layers.get(setting.name).text);
+            let read = setting.field.set(&mut settings, &layers.get(setting.name).text);
             read.map_err(|cause| layers.error(setting.name, &cause))?;
         }
         resources::fit_to_machine(&mut settings.node, layers, machine)?;
@@ -86,13 +86,13 @@ impl Config {
                 let gap = if out.is_empty() { "" } else { "\n" };
                 writeln!(out, "{gap}[{section}]").expect("a String takes all");
             }
-            let (key, text) = (setting.key(), setting.value.print(&mut settings));
+            let (key, text) = (setting.key(), setting.field.print(&mut settings));
             // An empty string that overrides a default must be printed: an empty cluster name gives a different cluster ID.
             if text.is_empty() && setting.default.is_empty() {
                 writeln!(out, "# {key}: not set").expect("fits");
                 continue;
             }
-            let value = toml_text(setting.value.kind(), &text);
+            let value = toml_text(setting.field.kind(), &text);
             writeln!(out, "{key} = {value}  # {}", layers.get(setting.name).origin).expect("fits");
         }
         out

@@ -34,9 +34,9 @@ pub(super) fn fit_to_machine(
         node.memory_bytes = machine.memory_bytes / 2;
     } else if node.memory_bytes > machine.memory_bytes {
         // Round down, so that the size in the message is itself a valid setting.
-        let there = byte_size::format(machine.memory_bytes >> 20 << 20);
+        let available = byte_size::format(machine.memory_bytes >> 20 << 20);
         let cause = format!(
-            "this process may have {there} in all: give less, best half of it, since state is not \
+            "this process may have {available} in all: give less, best half of it, since state is not \
              all that takes memory"
         );
         return Err(layers.error("reactor.memory", &cause));

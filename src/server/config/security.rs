@@ -40,7 +40,7 @@ pub(super) fn load_security(
         ..settings.security.clone()
     };
     let password = settings.password()?;
-    security.auth_policy.first_password = password.as_deref().map(Digest::new);
+    security.auth_policy.initial_password = password.as_deref().map(Digest::new);
     let mut access = access_with_login(std::env::var(USER_VARIABLE).ok().as_deref(), password);
     access.tls = security.outbound_tls().cloned();
     Ok((security, access))
@@ -55,13 +55,13 @@ pub(super) fn load_tls(
         |address: &String| !host_of(address).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
     let own = membership.advertised_addresses(settings.node.node);
     let for_clients = own.iter().take(1).chain(&settings.resp_advertised).cloned();
-    let audience = CertRequirements {
+    let requirements = CertRequirements {
         client_addresses: for_clients.filter(is_named).collect(),
         node_addresses: own.into_iter().filter(is_named).collect(),
         is_single_node: membership.is_single_node(),
         is_lenient: settings.tls_lenient_peers,
     };
-    NodeTls::load(&files, &audience).map(Some).map_err(|error| error.to_string())
+    NodeTls::load(&files, &requirements).map(Some).map_err(|error| error.to_string())
 }
 
 impl Settings {

@@ -61,7 +61,7 @@ pub struct Setting {
     pub flag: &'static str,
     /// The name shown for the value in `--help`.
     pub(super) placeholder: &'static str,
-    pub(super) value: &'static dyn ErasedField,
+    pub(super) field: &'static dyn ErasedField,
     /// The default, as a user would write it. If empty, the help text describes the default.
     pub default: &'static str,
     /// Whether a reload applies a change to this setting. Changes to other settings are only reported.
@@ -118,7 +118,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "node.id",
         flag: "node-id",
         placeholder: "ID",
-        value: &SettingField(NODE_ID, |it| &mut it.node.node),
+        field: &SettingField(NODE_ID, |it| &mut it.node.node),
         default: "n1",
         is_reloadable: false,
         help: "This node's permanent identifier: n1, n2, …",
@@ -127,7 +127,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "node.zone",
         flag: "zone",
         placeholder: "NAME",
-        value: &SettingField(OrDefault(ZONE), |it| &mut it.node.zone),
+        field: &SettingField(OrDefault(ZONE), |it| &mut it.node.zone),
         default: "",
         is_reloadable: false,
         help: "The rack or availability zone that may fail together with this node. The replicas of \
@@ -137,7 +137,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "node.data_dir",
         flag: "data-dir",
         placeholder: "DIR",
-        value: &SettingField(PATH, |it| &mut it.node.data_dir),
+        field: &SettingField(PATH, |it| &mut it.node.data_dir),
         default: "sunstar-data",
         is_reloadable: false,
         help: "Directory for the log and snapshots, created on first start. It must lie on a disk, \
@@ -147,7 +147,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "network.client_addr",
         flag: "client-addr",
         placeholder: "IP:PORT",
-        value: &SettingField(LISTEN_ADDRESS, |it| &mut it.node.client_addr),
+        field: &SettingField(LISTEN_ADDRESS, |it| &mut it.node.client_addr),
         default: "127.0.0.1:7400",
         is_reloadable: false,
         help: "Listen address for native clients",
@@ -156,7 +156,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "network.peer_addr",
         flag: "peer-addr",
         placeholder: "IP:PORT",
-        value: &SettingField(LISTEN_ADDRESS, |it| &mut it.node.peer_addr),
+        field: &SettingField(LISTEN_ADDRESS, |it| &mut it.node.peer_addr),
         default: "127.0.0.1:7401",
         is_reloadable: false,
         help: "Listen address for the other nodes",
@@ -165,7 +165,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "network.admin_addr",
         flag: "admin-addr",
         placeholder: "IP:PORT",
-        value: &SettingField(LISTEN_ADDRESS_OR_NONE, |it| &mut it.node.admin_addr),
+        field: &SettingField(LISTEN_ADDRESS_OR_NONE, |it| &mut it.node.admin_addr),
         default: "127.0.0.1:7402",
         is_reloadable: false,
         help: "Listen address for `sunstar ctl` and HTTP (/livez, /readyz, /health, /status); \
@@ -175,7 +175,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.plain_addr",
         flag: "resp-plain-addr",
         placeholder: "IP:PORT,…",
-        value: &SettingField(LISTEN_ADDRESSES, |it| &mut it.resp_plain_addr),
+        field: &SettingField(LISTEN_ADDRESSES, |it| &mut it.resp_plain_addr),
         default: "none",
         is_reloadable: false,
         help: "Listen addresses for Redis clients that expect a single server, such as \
@@ -185,7 +185,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.advertised_plain_addr",
         flag: "advertise-resp-plain-addr",
         placeholder: "HOST:PORT,…",
-        value: &SettingField(OrDefault(ADDRESS_LIST), |it| &mut it.resp_plain_advertised),
+        field: &SettingField(OrDefault(ADDRESS_LIST), |it| &mut it.resp_plain_advertised),
         default: "",
         is_reloadable: false,
         help: "Addresses that clients of Sentinel are given for this node, one per \
@@ -195,7 +195,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.addr",
         flag: "resp-addr",
         placeholder: "IP:PORT,…",
-        value: &SettingField(LISTEN_ADDRESSES, |it| &mut it.resp_addr),
+        field: &SettingField(LISTEN_ADDRESSES, |it| &mut it.resp_addr),
         default: "none",
         is_reloadable: false,
         help: "Listen addresses for Redis clients in cluster mode; `none` disables them. \
@@ -206,7 +206,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.advertised_addr",
         flag: "advertise-resp-addr",
         placeholder: "HOST:PORT,…",
-        value: &SettingField(OrDefault(ADDRESS_LIST), |it| &mut it.resp_advertised),
+        field: &SettingField(OrDefault(ADDRESS_LIST), |it| &mut it.resp_advertised),
         default: "",
         is_reloadable: false,
         help: "Addresses that Redis clients are given for this node, one per --resp-addr. \
@@ -217,7 +217,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.forward",
         flag: "resp-forward",
         placeholder: "BOOL",
-        value: &SettingField(BOOLEAN, |it| &mut it.resp_config.forwards_commands),
+        field: &SettingField(BOOLEAN, |it| &mut it.resp_config.forwards_commands),
         default: "false",
         is_reloadable: false,
         help: "Make --resp-addr behave like --resp-plain-addr: forward commands to the slot's \
@@ -227,7 +227,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.cross_group",
         flag: "resp-cross-group",
         placeholder: "POLICY",
-        value: &SettingField(
+        field: &SettingField(
             Choice(&[
                 ("atomic", CrossGroupMode::Atomic),
                 ("split", CrossGroupMode::Split),
@@ -244,7 +244,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.unordered_pipelines",
         flag: "resp-unordered-pipelines",
         placeholder: "BOOL",
-        value: &SettingField(BOOLEAN, |it| &mut it.resp_config.unordered_pipelines),
+        field: &SettingField(BOOLEAN, |it| &mut it.resp_config.unordered_pipelines),
         default: "false",
         is_reloadable: false,
         help: "Keep the order of pipelined Redis commands only within a slot, as Redis Cluster does. \
@@ -254,7 +254,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.proto_max_bulk_len",
         flag: "proto-max-bulk-len",
         placeholder: "SIZE",
-        value: &SettingField(ARGUMENT_SIZE, |it| &mut it.resp_config.argument_bytes_max),
+        field: &SettingField(ARGUMENT_SIZE, |it| &mut it.resp_config.argument_bytes_max),
         default: "512MiB",
         is_reloadable: false,
         help: "Longest argument of a Redis command, from 1MiB to 512MiB",
@@ -263,7 +263,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.client_query_buffer_limit",
         flag: "client-query-buffer-limit",
         placeholder: "SIZE",
-        value: &SettingField(COMMAND_SIZE, |it| &mut it.resp_config.command_bytes_max),
+        field: &SettingField(COMMAND_SIZE, |it| &mut it.resp_config.command_bytes_max),
         default: "1GiB",
         is_reloadable: false,
         help: "Longest Redis command or transaction, and most of a pipeline that is kept for a \
@@ -273,7 +273,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.initial_nodes",
         flag: "initial-nodes",
         placeholder: "n1=PEER/CLIENT,…",
-        value: &SettingField(OrDefault(NODE_LIST), |it| &mut it.initial_nodes),
+        field: &SettingField(OrDefault(NODE_LIST), |it| &mut it.initial_nodes),
         default: "",
         is_reloadable: false,
         help: "The nodes of a new cluster, the same list on every node: \
@@ -284,7 +284,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.initial_state",
         flag: "initial-cluster-state",
         placeholder: "STATE",
-        value: &SettingField(
+        field: &SettingField(
             Choice(&[
                 ("auto", InitialState::Auto),
                 ("new", InitialState::New),
@@ -302,7 +302,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.join",
         flag: "join",
         placeholder: "HOST:PORT",
-        value: &SettingField(Optional(ADMIN_ADDRESS), |it| &mut it.join_address),
+        field: &SettingField(Optional(ADMIN_ADDRESS), |it| &mut it.join_address),
         default: "",
         is_reloadable: false,
         help: "Join a running cluster through the admin address of one of its nodes. The flag may \
@@ -312,7 +312,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.join_as",
         flag: "join-as",
         placeholder: "PEER/CLIENT",
-        value: &SettingField(Optional(ADDRESS_PAIR), |it| &mut it.join_advertised),
+        field: &SettingField(Optional(ADDRESS_PAIR), |it| &mut it.join_advertised),
         default: "",
         is_reloadable: false,
         help: "Peer and client address that a joining node advertises, as host:7401/host:7400. \
@@ -322,7 +322,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.name",
         flag: "cluster-name",
         placeholder: "NAME",
-        value: &SettingField(TEXT, |it| &mut it.cluster_name),
+        field: &SettingField(TEXT, |it| &mut it.cluster_name),
         default: "sunstar",
         is_reloadable: false,
         help: "Part of the cluster's identity: nodes with different cluster names refuse each \
@@ -332,7 +332,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.groups",
         flag: "groups",
         placeholder: "COUNT",
-        value: &SettingField(Optional(IntRange(1, SLOT_COUNT as u64)), |it| &mut it.group_count),
+        field: &SettingField(Optional(IntRange(1, SLOT_COUNT as u64)), |it| &mut it.group_count),
         default: "",
         is_reloadable: false,
         help: "Number of Raft groups that a new cluster divides the slots among; the same on \
@@ -343,7 +343,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.lanes",
         flag: "lanes",
         placeholder: "COUNT",
-        value: &SettingField(Optional(IntRange(1, GroupId::LANES_MAX as u64)), |it| {
+        field: &SettingField(Optional(IntRange(1, GroupId::LANES_MAX as u64)), |it| {
             &mut it.lane_count
         }),
         default: "",
@@ -355,7 +355,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.auto_placement",
         flag: "auto-placement",
         placeholder: "BOOL",
-        value: &SettingField(BOOLEAN, |it| &mut it.node.auto_placement),
+        field: &SettingField(BOOLEAN, |it| &mut it.node.auto_placement),
         default: "true",
         is_reloadable: false,
         help: "Keep the keys of a new cluster that forwards Redis commands in as few groups as \
@@ -365,7 +365,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.replicas",
         flag: "replicas",
         placeholder: "COUNT",
-        value: &SettingField(Optional(REPLICAS), |it| &mut it.node.placement_policy.replicas),
+        field: &SettingField(Optional(REPLICAS), |it| &mut it.node.placement_policy.replicas),
         default: "",
         is_reloadable: false,
         help: "Replicas of each group: 1, 3, 5 or 7. It takes effect once all nodes have it. Default: \
@@ -375,7 +375,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.replace_after",
         flag: "replace-after",
         placeholder: "DURATION",
-        value: &SettingField(Optional(SECONDS), |it| &mut it.node.placement_policy.replace_after_s),
+        field: &SettingField(Optional(SECONDS), |it| &mut it.node.placement_policy.replace_after_s),
         default: "",
         is_reloadable: false,
         help: "Rebuild the replicas of a node that is down for so long, or never. It takes effect once \
@@ -385,7 +385,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.max_group_size",
         flag: "max-group-size",
         placeholder: "SIZE",
-        value: &SettingField(Optional(GROUP_BYTES), |it| &mut it.node.group_bytes_max),
+        field: &SettingField(Optional(GROUP_BYTES), |it| &mut it.node.group_bytes_max),
         default: "",
         is_reloadable: false,
         help: "Split a group that holds more than this, so that more cores share snapshots, repairs and \
@@ -395,7 +395,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.leader_zone",
         flag: "leader-zone",
         placeholder: "NAME",
-        value: &SettingField(Optional(ZONE_OR_ANY), |it| &mut it.node.placement_policy.leader_zone),
+        field: &SettingField(Optional(ZONE_OR_ANY), |it| &mut it.node.placement_policy.leader_zone),
         default: "",
         is_reloadable: false,
         help: "The zone that is to have the leaders, or any. It takes effect once all nodes have it",
@@ -404,7 +404,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.version_max",
         flag: "cluster-version-max",
         placeholder: "VERSION",
-        value: &SettingField(CLUSTER_VERSION, |it| &mut it.node.version_max),
+        field: &SettingField(CLUSTER_VERSION, |it| &mut it.node.version_max),
         default: "",
         is_reloadable: false,
         help: "Do not raise the cluster version above this, even if all nodes support a later \
@@ -415,7 +415,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.skip_commands",
         flag: "skip-commands",
         placeholder: "ID,…",
-        value: &SettingField(OrDefault(COMMAND_IDS), |it| &mut it.skip_commands),
+        field: &SettingField(OrDefault(COMMAND_IDS), |it| &mut it.skip_commands),
         default: "",
         is_reloadable: false,
         help: "Refuse these logged commands instead of executing them; the same on every node. \
@@ -426,7 +426,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.smp",
         flag: "smp",
         placeholder: "CORES",
-        value: &SettingField(OrDefault(IntRange(1, CORES_MAX as u64)), |it| &mut it.node.smp),
+        field: &SettingField(OrDefault(IntRange(1, CORES_MAX as u64)), |it| &mut it.node.smp),
         default: "",
         is_reloadable: false,
         help: "Number of cores, each a thread with its own groups, log and keys. Restarting with \
@@ -437,7 +437,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.cpuset",
         flag: "cpuset",
         placeholder: "CPUS",
-        value: &SettingField(OrDefault(CPUS), |it| &mut it.node.cpuset),
+        field: &SettingField(OrDefault(CPUS), |it| &mut it.node.cpuset),
         default: "",
         is_reloadable: false,
         help: "CPUs to use, such as 0-3,8: one for each core, or with --overprovisioned all of them \
@@ -447,7 +447,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.memory",
         flag: "memory",
         placeholder: "SIZE",
-        value: &SettingField(OrDefault(MEMORY_SIZE), |it| &mut it.node.memory_bytes),
+        field: &SettingField(OrDefault(MEMORY_SIZE), |it| &mut it.node.memory_bytes),
         default: "",
         is_reloadable: false,
         help: "Memory limit for keys, values and sessions, such as 2GiB; above it writes are \
@@ -457,7 +457,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.overprovisioned",
         flag: "overprovisioned",
         placeholder: "BOOL",
-        value: &SettingField(BOOLEAN, |it| &mut it.node.overprovisioned),
+        field: &SettingField(BOOLEAN, |it| &mut it.node.overprovisioned),
         default: "false",
         is_reloadable: false,
         help: "Share the CPUs with other processes: no pinning, no busy polling. Turned on \
@@ -468,7 +468,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.idle_poll_time_us",
         flag: "idle-poll-time-us",
         placeholder: "US",
-        value: &SettingField(IntRange(0, 1_000_000), |it| &mut it.node.idle_poll_time_us),
+        field: &SettingField(IntRange(0, 1_000_000), |it| &mut it.node.idle_poll_time_us),
         default: "200",
         is_reloadable: false,
         help: "How long a core polls for more work before it sleeps; 0 with --overprovisioned",
@@ -477,7 +477,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.io_backend",
         flag: "io-backend",
         placeholder: "NAME",
-        value: &SettingField(IO_BACKEND, |it| &mut it.node.io_backend),
+        field: &SettingField(IO_BACKEND, |it| &mut it.node.io_backend),
         default: "auto",
         is_reloadable: false,
         help: "io_uring or epoll to demand either; auto uses epoll only where io_uring is refused",
@@ -486,7 +486,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.backend",
         flag: "reactor-backend",
         placeholder: "NAME",
-        value: &SettingField(REACTOR_BACKEND, |it| &mut it.node.reactor_backend),
+        field: &SettingField(REACTOR_BACKEND, |it| &mut it.node.reactor_backend),
         default: "io_uring",
         is_reloadable: false,
         help: "io_uring, or io_uring-basic to use only the features of Linux 5.11",
@@ -495,7 +495,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.task_quota_ms",
         flag: "task-quota-ms",
         placeholder: "MS",
-        value: &SettingField(IntRange(10, 1_000), |it| &mut it.node.task_quota_ms),
+        field: &SettingField(IntRange(10, 1_000), |it| &mut it.node.task_quota_ms),
         default: "10",
         is_reloadable: false,
         help: "Has no effect; accepted for compatibility",
@@ -504,7 +504,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.blocked_reactor_notify_ms",
         flag: "blocked-reactor-notify-ms",
         placeholder: "MS",
-        value: &SettingField(IntRange(20, 60_000), |it| &mut it.node.blocked_reactor_notify_ms),
+        field: &SettingField(IntRange(20, 60_000), |it| &mut it.node.blocked_reactor_notify_ms),
         default: "200",
         is_reloadable: false,
         help: "Log when a core's event loop is blocked for longer than this",
@@ -513,7 +513,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "raft.election_timeout_ms",
         flag: "election-timeout-ms",
         placeholder: "MS",
-        value: &SettingField(Millis(50, 600_000), |it| &mut it.node.election_timeout),
+        field: &SettingField(Millis(50, 600_000), |it| &mut it.node.election_timeout),
         default: "1000",
         is_reloadable: false,
         help: "A replica without a leader starts an election after a random time between this and \
@@ -523,7 +523,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "raft.heartbeat_interval_ms",
         flag: "heartbeat-interval-ms",
         placeholder: "MS",
-        value: &SettingField(Millis(5, 60_000), |it| &mut it.node.heartbeat_interval),
+        field: &SettingField(Millis(5, 60_000), |it| &mut it.node.heartbeat_interval),
         default: "100",
         is_reloadable: false,
         help: "Interval between a leader's heartbeats; at most a third of the election timeout",
@@ -532,7 +532,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "raft.lease_drift_percent",
         flag: "lease-drift-percent",
         placeholder: "PERCENT",
-        value: &SettingField(IntRange(0, 50), |it| &mut it.node.lease_drift_percent),
+        field: &SettingField(IntRange(0, 50), |it| &mut it.node.lease_drift_percent),
         default: "0",
         is_reloadable: false,
         help: "Serve reads under the leader's lease without contacting a majority, assuming that \
@@ -544,7 +544,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "storage.log_segment_bytes",
         flag: "log-segment-bytes",
         placeholder: "SIZE",
-        value: &SettingField(SEGMENT_SIZE, |it| &mut it.node.segment_bytes),
+        field: &SettingField(SEGMENT_SIZE, |it| &mut it.node.segment_bytes),
         default: "64MiB",
         is_reloadable: false,
         help: "Size of each log segment file; a multiple of \
@@ -554,7 +554,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "storage.zero_log_segments",
         flag: "zero-log-segments",
         placeholder: "BOOL",
-        value: &SettingField(BOOLEAN, |it| &mut it.node.zeroes_segments),
+        field: &SettingField(BOOLEAN, |it| &mut it.node.zeroes_segments),
         default: "true",
         is_reloadable: false,
         help: "Fill new log segments with zeros, which makes their first writes faster. That gains \
@@ -564,7 +564,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "storage.backup_rate",
         flag: "backup-rate",
         placeholder: "SIZE",
-        value: &SettingField(Optional(BYTE_SIZE), |it| &mut it.node.backup_rate),
+        field: &SettingField(Optional(BYTE_SIZE), |it| &mut it.node.backup_rate),
         default: "",
         is_reloadable: false,
         help: "Bytes per second at which this node copies the cluster for a scheduled backup, or 0 \
@@ -574,7 +574,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "security.password_file",
         flag: "password-file",
         placeholder: "FILE",
-        value: &SettingField(Optional(PATH), |it| &mut it.password_file),
+        field: &SettingField(Optional(PATH), |it| &mut it.password_file),
         default: "",
         is_reloadable: true,
         help: "File with the default user's first password; or set SUNSTAR_PASSWORD. It is stored \
@@ -584,7 +584,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "security.protected_mode",
         flag: "protected-mode",
         placeholder: "BOOL",
-        value: &SettingField(BOOLEAN, |it| &mut it.security.auth_policy.protected_mode),
+        field: &SettingField(BOOLEAN, |it| &mut it.security.auth_policy.protected_mode),
         default: "false",
         is_reloadable: true,
         help: "Until the default user has a password, serve clients and administrators only on \
@@ -594,7 +594,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "security.wrong_passwords_per_second",
         flag: "wrong-passwords-per-second",
         placeholder: "COUNT",
-        value: &SettingField(IntRange(1, 1_000_000), |it| {
+        field: &SettingField(IntRange(1, 1_000_000), |it| {
             &mut it.security.auth_policy.wrong_passwords_per_second
         }),
         default: "10",
@@ -605,7 +605,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "security.handshakes_max",
         flag: "handshakes-max",
         placeholder: "COUNT",
-        value: &SettingField(IntRange(1, 65_536), |it| &mut it.security.handshakes_max),
+        field: &SettingField(IntRange(1, 65_536), |it| &mut it.security.handshakes_max),
         default: "4096",
         is_reloadable: true,
         help: "Unfinished handshakes per core; beyond that the oldest is closed",
@@ -614,7 +614,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.cert_file",
         flag: "tls-cert-file",
         placeholder: "FILE",
-        value: &SettingField(Optional(PATH), |it| &mut it.tls_cert_file),
+        field: &SettingField(Optional(PATH), |it| &mut it.tls_cert_file),
         default: "",
         is_reloadable: true,
         help: "This node's certificate and any intermediate ones, as PEM; turns TLS on for all \
@@ -624,7 +624,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.key_file",
         flag: "tls-key-file",
         placeholder: "FILE",
-        value: &SettingField(Optional(PATH), |it| &mut it.tls_key_file),
+        field: &SettingField(Optional(PATH), |it| &mut it.tls_key_file),
         default: "",
         is_reloadable: true,
         help: "Its private key, unless that is in the same file",
@@ -633,7 +633,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.peer_cert_file",
         flag: "tls-peer-cert-file",
         placeholder: "FILE",
-        value: &SettingField(Optional(PATH), |it| &mut it.tls_peer_cert_file),
+        field: &SettingField(Optional(PATH), |it| &mut it.tls_peer_cert_file),
         default: "",
         is_reloadable: true,
         help: "The certificate that other nodes are shown, if it is not the one for clients",
@@ -642,7 +642,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.peer_key_file",
         flag: "tls-peer-key-file",
         placeholder: "FILE",
-        value: &SettingField(Optional(PATH), |it| &mut it.tls_peer_key_file),
+        field: &SettingField(Optional(PATH), |it| &mut it.tls_peer_key_file),
         default: "",
         is_reloadable: true,
         help: "Its private key, unless that is in the same file",
@@ -651,7 +651,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.lenient_peers",
         flag: "tls-lenient-peers",
         placeholder: "BOOL",
-        value: &SettingField(BOOLEAN, |it| &mut it.tls_lenient_peers),
+        field: &SettingField(BOOLEAN, |it| &mut it.tls_lenient_peers),
         default: "false",
         is_reloadable: true,
         help: "Accept nodes whose certificate is for servers only or has no subjectAltName, even \
@@ -661,7 +661,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.ca_file",
         flag: "tls-ca-file",
         placeholder: "FILE",
-        value: &SettingField(Optional(PATH), |it| &mut it.tls_ca_file),
+        field: &SettingField(Optional(PATH), |it| &mut it.tls_ca_file),
         default: "",
         is_reloadable: true,
         help: "The authorities that sign the nodes' certificates",
@@ -670,7 +670,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.client_ca_file",
         flag: "tls-client-ca-file",
         placeholder: "FILE",
-        value: &SettingField(Optional(PATH), |it| &mut it.tls_client_ca_file),
+        field: &SettingField(Optional(PATH), |it| &mut it.tls_client_ca_file),
         default: "",
         is_reloadable: true,
         help: "Require clients and administrators to show a certificate, signed by these \
@@ -680,7 +680,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.mode",
         flag: "tls-mode",
         placeholder: "MODE",
-        value: &SettingField(
+        field: &SettingField(
             Optional(Choice(&[("allow", Allow), ("prefer", Prefer), ("require", Require)])),
             |it| &mut it.tls_mode,
         ),
@@ -693,7 +693,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.plain_ports",
         flag: "tls-plain-ports",
         placeholder: "PORT,…",
-        value: &SettingField(PORT_KINDS, |it| &mut it.security.plain_ports),
+        field: &SettingField(PORT_KINDS, |it| &mut it.security.plain_ports),
         default: "",
         is_reloadable: true,
         help: "Ports that accept plain connections in any mode: client, resp, admin",
@@ -702,7 +702,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "logging.level",
         flag: "log-level",
         placeholder: "LEVEL",
-        value: &SettingField(LOG_FILTER, |it| &mut it.log_level),
+        field: &SettingField(LOG_FILTER, |it| &mut it.log_level),
         default: "info",
         is_reloadable: true,
         help: "error, warn, info, debug or trace; or filters such as info,sunstar::io=debug",
@@ -711,7 +711,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "logging.format",
         flag: "log-format",
         placeholder: "FORMAT",
-        value: &SettingField(Choice(&[("text", false), ("json", true)]), |it| &mut it.logs_json),
+        field: &SettingField(Choice(&[("text", false), ("json", true)]), |it| &mut it.logs_json),
         default: "text",
         is_reloadable: false,
         help: "Format of the log on standard error: text or json",

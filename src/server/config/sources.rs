@@ -79,7 +79,7 @@ fn setting_flag(setting: &'static Setting) -> Arg {
         .value_name(setting.placeholder)
         .help(help)
         .long_help(long_help);
-    match setting.value.kind() {
+    match setting.field.kind() {
         TomlType::Boolean => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
         TomlType::Text | TomlType::List | TomlType::Integer => arg,
     }

@@ -41,13 +41,13 @@ mod tests {
 
     #[test]
     fn settings_are_found_by_synonyms() {
-        let meant = |name| find_setting(name).map(|setting| setting.name);
+        let suggest = |name| find_setting(name).map(|setting| setting.name);
         for name in ["cores", "THREADS", "num-cpus", "core_count", "io-threads", "smp"] {
-            assert_eq!(meant(name), Some("reactor.smp"), "{name}");
+            assert_eq!(suggest(name), Some("reactor.smp"), "{name}");
         }
-        assert_eq!([meant("log_level"), meant("else")], [Some("logging.level"), None]);
+        assert_eq!([suggest("log_level"), suggest("else")], [Some("logging.level"), None]);
         for (setting, names) in SYNONYMS {
-            assert!(names.iter().all(|name| meant(name) == Some(*setting)), "{setting}");
+            assert!(names.iter().all(|name| suggest(name) == Some(*setting)), "{setting}");
         }
     }
 }

@@ -72,11 +72,11 @@ fn cluster_id_is_shared_and_ignores_a_single_nodes_ports() {
 
 #[test]
 fn only_multiple_lanes_change_the_cluster_id_and_shard_map() {
-    let with = |flags: &[(&str, &str)]| {
+    let parse_with = |flags: &[(&str, &str)]| {
         parse_flags(&[&[("cluster.initial_nodes", THREE_NODES)], flags].concat())
     };
     let [unset, one, three] =
-        ["", "1", "3"].map(|lanes| with(&[("cluster.lanes", lanes)]).expect("valid"));
+        ["", "1", "3"].map(|lanes| parse_with(&[("cluster.lanes", lanes)]).expect("valid"));
     let [unset, one, three] = [&unset, &one, &three].map(expect_initial);
     assert_eq!(unset.shard_map, ShardMap::initial(unset.nodes.clone(), 9).expect("valid"));
     assert_eq!((one.identity_hash, &one.shard_map), (unset.identity_hash, &unset.shard_map));
@@ -86,7 +86,7 @@ fn only_multiple_lanes_change_the_cluster_id_and_shard_map() {
         (("cluster.groups", "1366"), "lower --groups to 1365"),
         (("cluster.version_max", "5"), "--cluster-version-max"),
     ] {
-        let error = with(&[("cluster.lanes", "3"), other]).expect_err(cause).to_string();
+        let error = parse_with(&[("cluster.lanes", "3"), other]).expect_err(cause).to_string();
         assert!(error.contains(cause), "{error}");
     }
 }
@@ -183,13 +183,13 @@ fn printed_config_round_trips() {
         let layers = layers(flags);
         let config = Config::from_layers(&layers, &test_machine()).expect("valid");
         let printed = config.to_toml(&layers);
-        let mut again = Layers::new();
-        again.add_file(Path::new("printed"), &printed).expect("reads back");
-        let reread = Config::from_layers(&again, &test_machine()).expect("valid again");
+        let mut reparsed = Layers::new();
+        reparsed.add_file(Path::new("printed"), &printed).expect("reads back");
+        let reread = Config::from_layers(&reparsed, &test_machine()).expect("valid again");
         let strip = |text: String| text.replace(" # file printed", "");
         assert_eq!(expect_initial(&reread).identity_hash, expect_initial(&config).identity_hash);
         assert_eq!(reread.settings.node.memory_bytes, config.settings.node.memory_bytes);
-        for line in strip(reread.to_toml(&again)).lines() {
+        for line in strip(reread.to_toml(&reparsed)).lines() {
             let value = line.split("  #").next().expect("one part");
             assert!(printed.contains(value.trim_end()), "{value}\n{printed}");
         }
@@ -273,9 +273,9 @@ fn an_empty_value_is_printed_where_it_overrides_a_default() {
     for setting in SETTINGS {
         let given = layers(&[(setting.name, "")]);
         let Ok(config) = Config::from_layers(&given, &test_machine()) else { continue };
-        let (printed, mut again) = (config.to_toml(&given), Layers::new());
-        again.add_file(Path::new("printed"), &printed).expect("reads back");
-        let reread = Config::from_layers(&again, &test_machine()).expect("valid again");
+        let (printed, mut reparsed) = (config.to_toml(&given), Layers::new());
+        reparsed.add_file(Path::new("printed"), &printed).expect("reads back");
+        let reread = Config::from_layers(&reparsed, &test_machine()).expect("valid again");
         assert_eq!(reread.to_toml(&given), printed, "{}", setting.name);
     }
     let unnamed = parse_flags(&[("cluster.name", "")]).expect("valid");
@@ -291,14 +291,14 @@ fn each_setting_is_stored_in_its_own_field() {
     let choices = ["refuse", "existing", "epoll", "io_uring-basic", "allow", "admin", "json"];
     let texts = [&scalars[..], &addresses, &["48MiB"], &choices, &["g1-2-3-4-f2ea9ee8"]].concat();
     let print = |settings: &mut Settings| -> Vec<String> {
-        SETTINGS.iter().map(|setting| setting.value.print(settings)).collect()
+        SETTINGS.iter().map(|setting| setting.field.print(settings)).collect()
     };
     let mut defaults = parse_flags(&[]).expect("valid").settings;
     let before = print(&mut defaults);
     for setting in SETTINGS {
         let changed = texts.iter().find_map(|text| {
             let mut settings = defaults.clone();
-            setting.value.set(&mut settings, text).ok()?;
+            setting.field.set(&mut settings, text).ok()?;
             Some(print(&mut settings)).filter(|after| *after != before)
         });
         let after = changed.unwrap_or_else(|| panic!("add a text that changes {}", setting.name));

@@ -16,7 +16,7 @@ use crate::io::{CommandId, IoBackend, Port, ReactorBackend};
 use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
 use crate::wal::SEGMENT_BYTES_MIN;
 
-/// Reads and prints values of `T`.
+/// A parser and formatter for setting values of type `T`.
 pub(super) trait SettingType<T> {
     fn kind(&self) -> TomlType;
     /// Parses a value. The error says what is wrong and how to fix it.
@@ -132,7 +132,7 @@ impl<T: Default, P: SettingType<T>> SettingType<T> for OrDefault<P> {
 
 /// A setting type defined by a parse function and a print function.
 pub(super) struct CustomType<T> {
-    kind: TomlType,
+    toml_type: TomlType,
     parse: fn(&str) -> Result<T, String>,
     print: fn(&T) -> String,
 }
@@ -140,13 +140,13 @@ pub(super) struct CustomType<T> {
 impl<T> CustomType<T> {
     /// Defines a setting type that is written as a TOML string.
     const fn text(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
-        Self { kind: TomlType::Text, parse, print }
+        Self { toml_type: TomlType::Text, parse, print }
     }
 }
 
 impl<T> SettingType<T> for CustomType<T> {
     fn kind(&self) -> TomlType {
-        self.kind
+        self.toml_type
     }
 
     fn parse(&self, text: &str) -> Result<T, String> {
@@ -159,7 +159,7 @@ impl<T> SettingType<T> for CustomType<T> {
 }
 
 pub(super) const BOOLEAN: CustomType<bool> = CustomType {
-    kind: TomlType::Boolean,
+    toml_type: TomlType::Boolean,
     parse: |text| match text {
         "true" | "1" | "yes" | "on" => Ok(true),
         "false" | "0" | "no" | "off" => Ok(false),
@@ -181,7 +181,7 @@ pub(super) const ZONE_OR_ANY: CustomType<String> = CustomType::text(
 );
 
 pub(super) const REPLICAS: CustomType<u8> = CustomType {
-    kind: TomlType::Integer,
+    toml_type: TomlType::Integer,
     parse: |text| {
         let count = text.parse().ok().filter(|count| REPLICA_COUNTS.contains(count));
         count.ok_or_else(|| {
@@ -203,7 +203,7 @@ pub(super) const NODE_ID: CustomType<NodeId> = CustomType::text(
 );
 
 pub(super) const LISTEN_ADDRESS: CustomType<SocketAddr> = CustomType {
-    kind: TomlType::Text,
+    toml_type: TomlType::Text,
     parse: |text| {
         let wrong = "write the IP address and port to listen on, such as 0.0.0.0:7400";
         let address = with_default_host(text).replace("localhost:", "127.0.0.1:");
@@ -218,7 +218,7 @@ pub(super) const LISTEN_ADDRESS_OR_NONE: CustomType<Option<SocketAddr>> = Custom
 );
 
 pub(super) const LISTEN_ADDRESSES: CustomType<Vec<SocketAddr>> = CustomType {
-    kind: TomlType::Text,
+    toml_type: TomlType::Text,
     parse: |text| {
         let wrong =
             "write IP addresses and ports to listen on, such as 0.0.0.0:6379, commas between";
@@ -258,14 +258,14 @@ pub(super) const ADDRESS_PAIR: CustomType<(String, String)> =
     CustomType::text(cluster::parse_addresses, |(peer, client)| format!("{peer}/{client}"));
 
 pub(super) const NODE_LIST: CustomType<Vec<NodeInfo>> = CustomType {
-    kind: TomlType::List,
+    toml_type: TomlType::List,
     parse: cluster::parse_initial_nodes,
     print: |nodes| cluster::format_nodes(nodes),
 };
 
 /// A cluster version. The empty string means the newest.
 pub(super) const CLUSTER_VERSION: CustomType<ClusterVersion> = CustomType {
-    kind: TomlType::Integer,
+    toml_type: TomlType::Integer,
     parse: |text| {
         let known = IntRange(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
         Ok(Optional(known).parse(text)?.map_or(ClusterVersion::NEWEST, ClusterVersion))
@@ -274,7 +274,7 @@ pub(super) const CLUSTER_VERSION: CustomType<ClusterVersion> = CustomType {
 };
 
 pub(super) const COMMAND_IDS: CustomType<Vec<CommandId>> = CustomType {
-    kind: TomlType::List,
+    toml_type: TomlType::List,
     parse: |text| {
         let parse = |id: &str| id.trim().parse::<CommandId>().map_err(|error| error.to_string());
         text.split(',').map(parse).collect()
@@ -338,7 +338,7 @@ pub(super) const IO_BACKEND: Choice<IoBackend> = Choice(&[
 ]);
 
 pub(super) const REACTOR_BACKEND: CustomType<ReactorBackend> = CustomType {
-    kind: TomlType::Text,
+    toml_type: TomlType::Text,
     parse: |text| match text.replace('-', "_").as_str() {
         // `glommio`, the name of the previous event loop, is accepted as an alias.
         "io_uring" | "ring" | "glommio" => Ok(ReactorBackend::IoUring),
@@ -355,7 +355,7 @@ const PORT_KIND: Choice<Port> =
     Choice(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
 
 pub(super) const PORT_KINDS: CustomType<Vec<Port>> = CustomType {
-    kind: TomlType::List,
+    toml_type: TomlType::List,
     parse: |text| {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
         let ports: Result<_, _> = names.map(|name| PORT_KIND.parse(name)).collect();

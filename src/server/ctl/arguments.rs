@@ -8,7 +8,7 @@ use sunstar_cli::{
 use sunstar_remote::master::{admin_addr_flag, admin_command};
 
 use super::force::force_flag;
-use super::watching::watch_flag;
+use super::watch::watch_flag;
 use super::{backups, plan, usage};
 
 /// The command line of `sunstar ctl`, with all its subcommands.

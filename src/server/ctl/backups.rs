@@ -10,12 +10,12 @@ use sunstar_cli::failure::Failure;
 use sunstar_cli::table::render;
 use sunstar_cli::{is_json, required_arg, seconds};
 use sunstar_metrics::SupervisionReport;
-use sunstar_placement::{BackupEntry, CatalogueChange, Schedule, Stage, mebibytes};
-use sunstar_remote::asking::AdminError;
+use sunstar_placement::{BackupEntry, BackupStage, CatalogueChange, Schedule, mebibytes};
+use sunstar_remote::admin_request::AdminError;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::{format_utc, header_row};
-use super::watching::{CommandOutput, print_or_watch};
+use super::watch::{CommandOutput, print_or_watch};
 
 const SCHEDULE_HELP: &str = "\
 Example:
@@ -34,7 +34,7 @@ struct Retention {
     backup_count: u32,
     max_age_s: u32,
     /// Whether the unit was `m`, which means minutes but might have been intended as months.
-    is_ambiguous: bool,
+    is_unit_ambiguous: bool,
 }
 
 pub(super) fn command() -> Command {
@@ -69,9 +69,11 @@ fn parse_retention(text: &str) -> Result<Retention, String> {
     let max_age_s = if backup_count.is_ok() { 0 } else { seconds::parse(text)? };
     match (backup_count.unwrap_or(0), max_age_s) {
         (0, 0) => Err("keep at least one, or write `all` to delete none".to_owned()),
-        (backup_count, max_age_s) => {
-            Ok(Retention { backup_count, max_age_s, is_ambiguous: seconds::has_unit(text, "m") })
-        }
+        (backup_count, max_age_s) => Ok(Retention {
+            backup_count,
+            max_age_s,
+            is_unit_ambiguous: seconds::has_unit(text, "m"),
+        }),
     }
 }
 
@@ -87,8 +89,9 @@ fn schedule_from_flags(
     });
     schedule.to.clone_from(matches.get_one("location").expect("required"));
     schedule.every_s = matches.get_one("every").copied().unwrap_or(schedule.every_s);
-    if let Some(&Retention { backup_count, max_age_s, is_ambiguous }) = matches.get_one("keep") {
-        if is_ambiguous && max_age_s < schedule.every_s {
+    if let Some(&Retention { backup_count, max_age_s, is_unit_ambiguous }) = matches.get_one("keep")
+    {
+        if is_unit_ambiguous && max_age_s < schedule.every_s {
             return Err(Failure::usage(
                 "m is minutes, so only the newest backup would stay; write --keep 6months, or --keep 1",
             ));
@@ -106,8 +109,8 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         "schedule" => {
             let present = match master.placement() {
                 Ok(view) => view.outlook.and_then(|it| it.backups.schedule),
-                Err(why) => {
-                    return print_or_watch(None, || CommandOutput::from_error(&why, as_json));
+                Err(error) => {
+                    return print_or_watch(None, || CommandOutput::from_error(&error, as_json));
                 }
             };
             match schedule_from_flags(matches, present) {
@@ -124,7 +127,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         let changed = change.clone().map(|it| master.ensure_applied(&operation(Some(it))));
         let view = changed.transpose().and_then(|_| master.request(&operation(None)));
         view.and_then(|view| render_backups(&view, as_json))
-            .unwrap_or_else(|why| CommandOutput::from_error(&why, as_json))
+            .unwrap_or_else(|error| CommandOutput::from_error(&error, as_json))
     })
 }
 
@@ -146,7 +149,7 @@ fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, 
         )
     } else {
         let mut lines = vec![SupervisionReport::new(outlook, &[], wall_time()).backups];
-        lines.extend(status.troubles.iter().map(|trouble| format!("warning: {trouble}")));
+        lines.extend(status.troubles.iter().map(|warning| format!("warning: {warning}")));
         let mut rows = vec![header_row(&["NEWEST CUT", "WRITTEN", "TAKEN BY", "LOCATION"])];
         rows.extend(backups.iter().map(backup_row));
         let table = if backups.is_empty() { String::new() } else { format!("\n{}", render(&rows)) };
@@ -156,17 +159,18 @@ fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, 
 }
 
 fn backup_row(backup: &BackupEntry) -> Vec<String> {
-    let taker = match backup.node {
-        Some(node) if backup.stage() == Stage::Complete && !backup.is_verified() => {
+    let taken_by = match backup.node {
+        Some(node) if backup.stage() == BackupStage::Complete && !backup.is_verified() => {
             format!("schedule on {node}, unverified")
         }
         Some(node) => format!("schedule on {node}"),
         None if backup.follows => "backup --follow".to_owned(),
         None => "backup".to_owned(),
     };
-    let without_cut = if backup.stage() == Stage::Discarded { "discarded" } else { "unfinished" };
+    let without_cut =
+        if backup.stage() == BackupStage::Discarded { "discarded" } else { "unfinished" };
     let newest_cut = backup.cut_ms.map_or(without_cut.to_owned(), format_utc);
-    vec![newest_cut, mebibytes(backup.bytes), taker, backup.location.clone()]
+    vec![newest_cut, mebibytes(backup.bytes), taken_by, backup.location.clone()]
 }
 
 #[cfg(test)]

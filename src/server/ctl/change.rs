@@ -11,7 +11,7 @@ use sunstar_admin::{GroupError, GroupMembers, PlacementOperation, PlacementView}
 use sunstar_base::{GroupId, NodeId, slot_runs};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_remote::asking::{AdminError, PollTimer};
+use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
 use super::force::is_forced;
@@ -24,7 +24,7 @@ const POLLS_PER_PROGRESS_LINE: u128 = 20;
 #[derive(Debug)]
 pub(crate) struct ChangeCommand {
     master: MasterClient,
-    change: Request,
+    change: MapChange,
     /// How long to wait for the change to finish. `None` means not to wait.
     timeout: Option<Duration>,
     is_forced: bool,
@@ -32,7 +32,7 @@ pub(crate) struct ChangeCommand {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Request {
+enum MapChange {
     SingleOperation(PlacementOperation),
     MoveHalfOfSlots {
         from: GroupId,
@@ -56,31 +56,31 @@ impl ChangeCommand {
             "join" => {
                 let count = |id| u16::try_from(number(id).unwrap_or(1)).map_err(Failure::usage);
                 let (groups, lanes) = (count("groups")?.into(), count("lanes")?);
-                Request::SingleOperation(PlacementOperation::Join { groups, lanes })
+                MapChange::SingleOperation(PlacementOperation::Join { groups, lanes })
             }
             "leave" => {
                 let groups = text("groups").unwrap_or_default();
                 let groups = groups.split(',').map(parse_group).collect::<Result<_, _>>()?;
-                Request::SingleOperation(PlacementOperation::Leave { groups })
+                MapChange::SingleOperation(PlacementOperation::Leave { groups })
             }
             "forget" => {
-                Request::SingleOperation(PlacementOperation::Forget { group: group("group")? })
+                MapChange::SingleOperation(PlacementOperation::Forget { group: group("group")? })
             }
-            "move" if let Some(of) = text("half-of") => {
-                Request::MoveHalfOfSlots { from: parse_group(&of)?, to: group("to")? }
+            "move" if let Some(source) = text("half-of") => {
+                MapChange::MoveHalfOfSlots { from: parse_group(&source)?, to: group("to")? }
             }
             "move" => {
                 let slots = slot_runs::parse(&text("slots").unwrap_or_default());
                 let (slots, to) = (slots.map_err(Failure::usage)?, group("to")?);
-                Request::SingleOperation(PlacementOperation::Move { slots, to })
+                MapChange::SingleOperation(PlacementOperation::Move { slots, to })
             }
-            "gather" => Request::SingleOperation(PlacementOperation::Gather {
+            "gather" => MapChange::SingleOperation(PlacementOperation::Gather {
                 auto: matches.get_flag("auto"),
             }),
-            "spread" => Request::SingleOperation(PlacementOperation::Spread {}),
-            "drain" => Request::SingleOperation(PlacementOperation::Drain { node: node()? }),
-            "undrain" => Request::SingleOperation(PlacementOperation::Undrain { node: node()? }),
-            "decommission" => Request::Decommission(node()?),
+            "spread" => MapChange::SingleOperation(PlacementOperation::Spread {}),
+            "drain" => MapChange::SingleOperation(PlacementOperation::Drain { node: node()? }),
+            "undrain" => MapChange::SingleOperation(PlacementOperation::Undrain { node: node()? }),
+            "decommission" => MapChange::Decommission(node()?),
             _ => unreachable!("every command is matched above"),
         };
         let waits = name == "decommission"
@@ -103,12 +103,12 @@ impl ChangeCommand {
 
     fn execute(&self) -> Result<PlacementView, ChangeError> {
         match &self.change {
-            Request::SingleOperation(operation) => self.submit_and_wait(operation),
-            Request::MoveHalfOfSlots { from, to } => {
-                let slots = upper_slots(&self.master.placement()?, *from)?;
+            MapChange::SingleOperation(operation) => self.submit_and_wait(operation),
+            MapChange::MoveHalfOfSlots { from, to } => {
+                let slots = upper_half_of_slots(&self.master.placement()?, *from)?;
                 self.submit_and_wait(&PlacementOperation::Move { slots, to: *to })
             }
-            Request::Decommission(node) => self.decommission(*node),
+            MapChange::Decommission(node) => self.decommission(*node),
         }
     }
 
@@ -118,18 +118,18 @@ impl ChangeCommand {
     ) -> Result<PlacementView, ChangeError> {
         let view = self.submit(operation)?;
         let Some(time) = self.timeout else { return Ok(view) };
-        let mut pauses = PollTimer::with_timeout(time);
+        let mut timer = PollTimer::with_timeout(time);
         if let PlacementOperation::Drain { node } = operation {
-            self.await_drain(*node, &mut pauses)
+            self.await_drain(*node, &mut timer)
         } else {
-            self.await_moves(view.epoch, &mut pauses)
+            self.await_moves(view.epoch, &mut timer)
         }
     }
 
     /// Submits `operation` to the shard master. Succeeds if the cluster is already in the requested state.
     fn submit(&self, operation: &PlacementOperation) -> Result<PlacementView, AdminError> {
         match self.master.request(&operation.clone().force_if(self.is_forced)) {
-            Err(why) if why.has_reason(GroupError::NoChange) => {
+            Err(error) if error.has_reason(GroupError::NoChange) => {
                 if !self.as_json {
                     eprintln!("nothing to do: the cluster is already in that state");
                 }
@@ -142,30 +142,26 @@ impl ChangeCommand {
     fn decommission(&self, node: NodeId) -> Result<PlacementView, ChangeError> {
         match self.master.request(&PlacementOperation::Drain { node }.force_if(self.is_forced)) {
             // The node is already drained or draining, so continue with the remaining steps.
-            Err(why) if why.has_reason(GroupError::NoChange) => {}
+            Err(error) if error.has_reason(GroupError::NoChange) => {}
             answer => drop(answer?),
         }
-        let mut pauses = PollTimer::with_timeout(self.timeout.unwrap_or_default());
-        self.await_drain(node, &mut pauses)?;
+        let mut timer = PollTimer::with_timeout(self.timeout.unwrap_or_default());
+        self.await_drain(node, &mut timer)?;
         loop {
             match self.submit(&PlacementOperation::RemoveNode { node }) {
                 // Retry: the shard master may not see the drain yet, or must replace an empty group without quorum.
-                Err(why) if why.has_reason(GroupError::UnderWay) && pauses.wait() => {}
+                Err(error) if error.has_reason(GroupError::UnderWay) && timer.wait() => {}
                 answer => return Ok(answer?),
             }
         }
     }
 
-    /// Waits until every slot and every replica is where the map says.
-    fn await_moves(
-        &self,
-        epoch: u64,
-        pauses: &mut PollTimer,
-    ) -> Result<PlacementView, ChangeError> {
-        self.poll_until_done(pauses, |view| {
-            let movement = PendingMoves::from_view(view);
-            if view.epoch < epoch || !movement.is_done() {
-                return Some(movement.text());
+    /// Waits until all slots and replicas have migrated to the places that the shard map assigns them.
+    fn await_moves(&self, epoch: u64, timer: &mut PollTimer) -> Result<PlacementView, ChangeError> {
+        self.poll_until_done(timer, |view| {
+            let moves = PendingMoves::from_view(view);
+            if view.epoch < epoch || !moves.is_done() {
+                return Some(moves.text());
             }
             // The shard master's own group sends no progress reports, so query its members directly.
             let meta = &view.meta;
@@ -180,29 +176,31 @@ impl ChangeCommand {
     fn await_drain(
         &self,
         node: NodeId,
-        pauses: &mut PollTimer,
+        timer: &mut PollTimer,
     ) -> Result<PlacementView, ChangeError> {
-        self.poll_until_done(pauses, |view| {
-            let (mut held, mut led, mut unknown) = (Vec::new(), 0, 0);
+        self.poll_until_done(timer, |view| {
+            let (mut hosted, mut leader_count, mut unknown) = (Vec::new(), 0, 0);
             for group in all_groups(view).filter(|it| !it.stranded).flat_map(lane_ids) {
                 match self.master.members(group) {
                     Ok(members) => {
-                        led += usize::from(members.leader == node);
+                        leader_count += usize::from(members.leader == node);
                         let lists = [&members.voters, &members.outgoing, &members.learners];
                         if lists.iter().any(|list| list.contains(&node)) {
-                            held.push(group.to_string());
+                            hosted.push(group.to_string());
                         }
                     }
                     Err(_) => unknown += 1,
                 }
             }
-            if held.is_empty() && led == 0 && unknown == 0 {
+            if hosted.is_empty() && leader_count == 0 && unknown == 0 {
                 return None;
             }
-            let of = all_groups(view).flat_map(lane_ids).count();
-            let names = held.iter().take(8).map(String::as_str).collect::<Vec<_>>().join(",");
-            let mut text =
-                format!("{node} holds {} of {of} groups ({names}), leads {led}", held.len());
+            let total = all_groups(view).flat_map(lane_ids).count();
+            let names = hosted.iter().take(8).map(String::as_str).collect::<Vec<_>>().join(",");
+            let mut text = format!(
+                "{node} holds {} of {total} groups ({names}), leads {leader_count}",
+                hosted.len()
+            );
             if unknown > 0 {
                 text = format!("{text}; no answer from {unknown}");
             }
@@ -213,7 +211,7 @@ impl ChangeCommand {
     /// Polls until `what_is_left` returns `None`. Failed requests are retried until the timeout.
     fn poll_until_done(
         &self,
-        pauses: &mut PollTimer,
+        timer: &mut PollTimer,
         mut what_is_left: impl FnMut(&PlacementView) -> Option<String>,
     ) -> Result<PlacementView, ChangeError> {
         let mut last = String::new();
@@ -221,15 +219,15 @@ impl ChangeCommand {
             match self.master.placement() {
                 Ok(view) => match what_is_left(&view) {
                     None => return Ok(view),
-                    Some(left) => self.print_progress(&left, &mut last, pauses),
+                    Some(left) => self.print_progress(&left, &mut last, timer),
                 },
-                Err(why) if pauses.polls_left() == 0 => return Err(why.into()),
-                Err(why) => self.print_progress(&why.text(), &mut last, pauses),
+                Err(error) if timer.polls_left() == 0 => return Err(error.into()),
+                Err(error) => self.print_progress(&error.text(), &mut last, timer),
             }
-            if !pauses.wait() {
+            if !timer.wait() {
                 let message =
                     format!("the change is not finished and continues in the background: {last}");
-                let remedy = if matches!(self.change, Request::Decommission(_)) {
+                let remedy = if matches!(self.change, MapChange::Decommission(_)) {
                     "repeat the command, which removes the node once it is drained"
                 } else {
                     "`sunstar ctl health` passes once it has finished"
@@ -240,8 +238,8 @@ impl ChangeCommand {
     }
 
     /// Prints a progress line at a limited rate, if it has changed.
-    fn print_progress(&self, left: &str, last: &mut String, pauses: &PollTimer) {
-        let is_due = pauses.polls_left().is_multiple_of(POLLS_PER_PROGRESS_LINE);
+    fn print_progress(&self, left: &str, last: &mut String, timer: &PollTimer) {
+        let is_due = timer.polls_left().is_multiple_of(POLLS_PER_PROGRESS_LINE);
         if left != last && is_due && !self.as_json {
             eprintln!("{left}");
         }
@@ -264,7 +262,10 @@ fn parse_group(text: &str) -> Result<GroupId, Failure> {
     text.trim().parse::<GroupId>().map_err(Failure::usage)
 }
 
-fn upper_slots(view: &PlacementView, group: GroupId) -> Result<Vec<slot_runs::Run>, ChangeError> {
+fn upper_half_of_slots(
+    view: &PlacementView,
+    group: GroupId,
+) -> Result<Vec<slot_runs::Run>, ChangeError> {
     let known = view.groups.iter().find(|placed| placed.group == group);
     let placed = known.ok_or_else(|| {
         invalid_request(&format!("there is no {group}"), "`sunstar ctl groups` lists the groups")
@@ -284,7 +285,7 @@ mod tests {
     use super::*;
     use crate::command;
 
-    fn parse_words(words: &[&str]) -> Result<Request, String> {
+    fn parse_words(words: &[&str]) -> Result<MapChange, String> {
         let line = [&["ctl"], words].concat();
         let matches = command().try_get_matches_from(line).map_err(|error| error.to_string())?;
         let (name, matches) = matches.subcommand().expect("a command");
@@ -305,11 +306,11 @@ mod tests {
             (&["drain", "n1", "--wait"], O::Drain { node: n1 }),
             (&["undrain", "n1"], O::Undrain { node: n1 }),
         ] {
-            assert_eq!(parse_words(words), Ok(Request::SingleOperation(wanted)));
+            assert_eq!(parse_words(words), Ok(MapChange::SingleOperation(wanted)));
         }
-        let half = Request::MoveHalfOfSlots { from: g1, to: g3 };
+        let half = MapChange::MoveHalfOfSlots { from: g1, to: g3 };
         assert_eq!(parse_words(&["move", "--half-of", "g1", "--to", "g3"]), Ok(half));
-        assert_eq!(parse_words(&["decommission", "n1"]), Ok(Request::Decommission(n1)));
+        assert_eq!(parse_words(&["decommission", "n1"]), Ok(MapChange::Decommission(n1)));
         for (words, cause) in [
             (&["move", "--to", "g3"][..], "required"),
             (&["move", "9-1", "--to", "g3"], "no run of slots"),
@@ -327,8 +328,8 @@ mod tests {
     #[test]
     fn half_of_a_group_is_computed_from_the_shard_map() {
         let view = sample_view();
-        assert_eq!(upper_slots(&view, GroupId(1)).expect("it has some"), [(4_096, 8_191)]);
-        assert_eq!(upper_slots(&view, GroupId(3)).unwrap_err().json["reason"], "invalid");
-        assert_eq!(upper_slots(&view, GroupId(9)).unwrap_err().json["reason"], "invalid");
+        assert_eq!(upper_half_of_slots(&view, GroupId(1)).expect("it has some"), [(4_096, 8_191)]);
+        assert_eq!(upper_half_of_slots(&view, GroupId(3)).unwrap_err().json["reason"], "invalid");
+        assert_eq!(upper_half_of_slots(&view, GroupId(9)).unwrap_err().json["reason"], "invalid");
     }
 }

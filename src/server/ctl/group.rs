@@ -11,7 +11,7 @@ use sunstar_admin::{GroupError, GroupMembers, GroupOperation, PlacementOperation
 use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_remote::asking::{AdminError, PollTimer};
+use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
 use super::force::is_forced;
@@ -75,20 +75,20 @@ impl GroupCommand {
     }
 
     fn execute(&self) -> Result<GroupMembers, ChangeError> {
-        let mut pauses = PollTimer::with_timeout(self.timeout.unwrap_or_default());
+        let mut timer = PollTimer::with_timeout(self.timeout.unwrap_or_default());
         self.check_capacity()?;
-        let mut members = self.submit(&mut pauses)?;
+        let mut members = self.submit(&mut timer)?;
         while self.timeout.is_some() && !is_operation_done(&self.operation, &members) {
-            if !pauses.wait() {
+            if !timer.wait() {
                 return Err(timeout_error(&members));
             }
-            match self.request(self.next_request(&pauses)) {
+            match self.request(self.next_request(&timer)) {
                 Ok(now) => members = now,
-                Err(why)
-                    if why.can_retry()
-                        || why.is_no_response()
-                        || why.has_reason(GroupError::UnderWay) => {}
-                Err(why) => return Err(why.into()),
+                Err(error)
+                    if error.can_retry()
+                        || error.is_no_response()
+                        || error.has_reason(GroupError::UnderWay) => {}
+                Err(error) => return Err(error.into()),
             }
             if is_reverted(&self.operation, &members) {
                 return Err(reverted_error(&members));
@@ -106,29 +106,29 @@ impl GroupCommand {
             _ => return Ok(()),
         };
         match self.client.request(&PlacementOperation::Fits { group: self.group, nodes }) {
-            Err(why) if why.has_reason(GroupError::Refused) => Err(why),
+            Err(error) if error.has_reason(GroupError::Refused) => Err(error),
             _ => Ok(()),
         }
     }
 
     /// Returns the next request, usually a membership query. A leadership transfer is repeated, since the leader aborts
     /// it if the target does not campaign in time, but only rarely, since it blocks writes.
-    fn next_request(&self, pauses: &PollTimer) -> &GroupOperation {
-        let again = pauses.polls_left().is_multiple_of(POLLS_PER_TRANSFER_RETRY);
+    fn next_request(&self, timer: &PollTimer) -> &GroupOperation {
+        let is_retry_due = timer.polls_left().is_multiple_of(POLLS_PER_TRANSFER_RETRY);
         match self.operation {
-            GroupOperation::Transfer { .. } if again => &self.operation,
+            GroupOperation::Transfer { .. } if is_retry_due => &self.operation,
             _ => &GroupOperation::Members {},
         }
     }
 
     /// Submits the operation, retrying transient errors until the timeout.
-    fn submit(&self, pauses: &mut PollTimer) -> Result<GroupMembers, AdminError> {
+    fn submit(&self, timer: &mut PollTimer) -> Result<GroupMembers, AdminError> {
         loop {
             match self.request(&self.operation) {
-                Err(why) if why.has_reason(GroupError::NoChange) => {
+                Err(error) if error.has_reason(GroupError::NoChange) => {
                     return self.request(&GroupOperation::Members {});
                 }
-                Err(why) if (why.can_retry() || why.is_no_response()) && pauses.wait() => {}
+                Err(error) if (error.can_retry() || error.is_no_response()) && timer.wait() => {}
                 answer => return answer,
             }
         }
@@ -142,36 +142,36 @@ impl GroupCommand {
 /// Builds the error for a change that has started but not finished in time.
 fn timeout_error(members: &GroupMembers) -> ChangeError {
     let message = "the change has begun but is not finished";
-    let trouble = ChangeError::new(Failure::unreachable, "late", message, PROGRESS_HINT);
-    add_members_to_error(trouble, members)
+    let error = ChangeError::new(Failure::unreachable, "late", message, PROGRESS_HINT);
+    add_members_to_error(error, members)
 }
 
 /// Builds the error for a membership change that another change has reverted.
 fn reverted_error(members: &GroupMembers) -> ChangeError {
     let (message, remedy) =
         ("another change has undone this one", "repeat the command if you still want it");
-    let trouble = ChangeError::new(Failure::general, "undone", message, remedy);
-    add_members_to_error(ChangeError { failure: Failure::general(message), ..trouble }, members)
+    let error = ChangeError::new(Failure::general, "undone", message, remedy);
+    add_members_to_error(ChangeError { failure: Failure::general(message), ..error }, members)
 }
 
-fn add_members_to_error(mut trouble: ChangeError, members: &GroupMembers) -> ChangeError {
-    trouble.failure.text =
-        format!("{}; the members are now:\n{}", trouble.failure.text, members_table(members));
-    trouble.json["members"] = serde_json::json!(members);
-    trouble
+fn add_members_to_error(mut error: ChangeError, members: &GroupMembers) -> ChangeError {
+    error.failure.text =
+        format!("{}; the members are now:\n{}", error.failure.text, members_table(members));
+    error.json["members"] = serde_json::json!(members);
+    error
 }
 
 fn is_operation_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
     let settled = is_membership_stable(members);
     let votes = |node| members.voters.contains(node);
-    let learns = |node| members.learners.contains(node);
+    let is_learner = |node| members.learners.contains(node);
     match operation {
         GroupOperation::Members {} => true,
-        GroupOperation::Add { node, learner: true } => settled && learns(node),
+        GroupOperation::Add { node, learner: true } => settled && is_learner(node),
         GroupOperation::Add { node, .. } | GroupOperation::Promote { node } => {
             settled && votes(node)
         }
-        GroupOperation::Remove { node } => settled && !votes(node) && !learns(node),
+        GroupOperation::Remove { node } => settled && !votes(node) && !is_learner(node),
         GroupOperation::Set { voters } => settled && same_nodes(voters, &members.voters),
         GroupOperation::Replace { node, incarnation } => {
             settled && members.incarnations.get(node) == Some(incarnation)
@@ -212,9 +212,9 @@ fn members_table(members: &GroupMembers) -> String {
 /// Describes a node's role in the group, including any pending change.
 fn role_label(node: NodeId, members: &GroupMembers) -> &'static str {
     let next = members.voters_next.contains(&node);
-    let goes = !members.voters_next.is_empty() && !next;
+    let is_leaving = !members.voters_next.is_empty() && !next;
     if members.voters.contains(&node) {
-        if goes { "voter, to go" } else { "voter" }
+        if is_leaving { "voter, to go" } else { "voter" }
     } else if members.outgoing.contains(&node) {
         "voter, going"
     } else if next {

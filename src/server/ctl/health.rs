@@ -17,15 +17,15 @@ use sunstar_cli::is_json;
 use sunstar_metrics::causes::{self, SYMPTOM_RULE};
 use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
 use sunstar_metrics::{Problem, REMOVED_MESSAGE, zone_loss_text};
-use sunstar_placement::{DEFAULT_REPLICAS, ZoneExposure};
-use sunstar_remote::asking::{AdminError, PollTimer};
+use sunstar_placement::{DEFAULT_REPLICAS, ZoneLossImpact};
+use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::http;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::status::{self, NodeStatus};
 
 use super::plan::zone_risks;
 use super::views::{PendingMoves, all_groups};
-use super::watching::{CommandOutput, print_or_watch, watch_interval};
+use super::watch::{CommandOutput, print_or_watch, watch_interval};
 
 /// How long a node may take to collect the other nodes' problems.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(4);
@@ -48,12 +48,12 @@ pub(crate) struct HealthCommand {
 }
 
 #[derive(Debug, Default)]
-struct Findings {
+struct HealthReport {
     epoch: u64,
     group_count: usize,
     node_count: usize,
     /// For each zone, the impact of losing it.
-    zone_risks: Vec<ZoneExposure>,
+    zone_risks: Vec<ZoneLossImpact>,
     detected: Vec<Finding>,
     /// Additional problems that the nodes report.
     reported: Vec<Problem>,
@@ -111,20 +111,20 @@ impl HealthCommand {
     pub(crate) fn run(&self) -> ExitCode {
         print_or_watch(self.watch_interval, || match self.check_cluster() {
             Ok(findings) => self.with_reported_problems(findings).render(self.as_json),
-            Err(why) => CommandOutput::from_error(&self.explain_failure(why), self.as_json),
+            Err(error) => CommandOutput::from_error(&self.explain_failure(error), self.as_json),
         })
     }
 
-    fn check_cluster(&self) -> Result<Findings, AdminError> {
+    fn check_cluster(&self) -> Result<HealthReport, AdminError> {
         let view = match self.master.placement() {
             Ok(view) => view,
             Err(AdminError::Refused(refusal)) => return Ok(self.check_without_master(&refusal)),
             Err(AdminError::Starting(cause)) => return Ok(self.check_while_loading(cause)),
-            Err(silent) => return Err(silent),
+            Err(error) => return Err(error),
         };
         let liveness = self.master.liveness()?;
         let drained = down_nodes(&view, &liveness).filter(|it| is_drained(&view, it));
-        let mut findings = Findings {
+        let mut findings = HealthReport {
             epoch: view.epoch,
             group_count: view.groups.len(),
             node_count: view.nodes.len(),
@@ -134,7 +134,7 @@ impl HealthCommand {
             membership: Membership::from_view(&view),
             drained_nodes: drained.cloned().collect(),
             balance_candidates: balance_candidates(&view, &liveness),
-            ..Findings::default()
+            ..HealthReport::default()
         };
         for group in all_groups(&view) {
             let members = self.master.members(group.group);
@@ -143,49 +143,49 @@ impl HealthCommand {
                 findings.membership.add(group, members);
             }
         }
-        let movement = PendingMoves::from_view(&view);
-        if !movement.is_done() {
-            findings.detected.push(rules::SLOTS_MOVING.finding("", movement.text()));
+        let moves = PendingMoves::from_view(&view);
+        if !moves.is_done() {
+            findings.detected.push(rules::SLOTS_MOVING.finding("", moves.text()));
         }
         Ok(self.with_node_statuses(findings))
     }
 
     /// Adds the problems that nodes report. If the cluster is healthy but some may be stale, waits for newer reports.
-    fn with_reported_problems(&self, mut findings: Findings) -> Findings {
-        let mut pauses = PollTimer::with_timeout(REPORT_AGE_MAX);
+    fn with_reported_problems(&self, mut findings: HealthReport) -> HealthReport {
+        let mut timer = PollTimer::with_timeout(REPORT_AGE_MAX);
         loop {
             findings = findings.with_problems(self.fetch_problems());
             let is_in_doubt = findings.is_healthy() && findings.reported.iter().any(may_be_stale);
-            if !is_in_doubt || !pauses.wait() {
+            if !is_in_doubt || !timer.wait() {
                 return findings;
             }
         }
     }
 
     /// Appends the worst problem that nodes report, such as a hung disk, to a no-response error as a possible cause.
-    fn explain_failure(&self, why: AdminError) -> AdminError {
-        match (why, self.fetch_problems().first()) {
+    fn explain_failure(&self, error: AdminError) -> AdminError {
+        match (error, self.fetch_problems().first()) {
             (AdminError::NoResponse(cause) | AdminError::Starting(cause), Some(worst)) => {
                 AdminError::NoResponse(format!("{cause}; {}", worst.message))
             }
-            (why, _) => why,
+            (error, _) => error,
         }
     }
 
     /// Builds a partial report while the shard master rejects requests.
-    fn check_without_master(&self, refusal: &GroupRefusal) -> Findings {
+    fn check_without_master(&self, refusal: &GroupRefusal) -> HealthReport {
         let GroupRefusal { message, remedy, .. } = refusal;
         let message = format!("the shard master does not answer: {message}; {remedy}");
         let mut detected = vec![symptom_finding("g0", message)];
         for (node, _) in self.master.liveness().unwrap_or_default().iter().filter(|(_, up)| !up) {
             detected.push(node_down(*node));
         }
-        self.with_node_statuses(Findings { detected, ..Findings::default() })
+        self.with_node_statuses(HealthReport { detected, ..HealthReport::default() })
     }
 
     /// Builds a partial report while the queried nodes are still loading their data from disk.
-    fn check_while_loading(&self, cause: String) -> Findings {
-        let mut findings = self.with_node_statuses(Findings::default());
+    fn check_while_loading(&self, cause: String) -> HealthReport {
+        let mut findings = self.with_node_statuses(HealthReport::default());
         // Loading may have finished since, but the groups were not checked, so do not report the cluster as healthy.
         if findings.detected.is_empty() {
             findings.detected.push(rules::CATCHING_UP.finding("", cause));
@@ -207,8 +207,8 @@ impl HealthCommand {
     }
 
     /// Adds the status of each node in `--admin-addr`, and the problems that it shows.
-    fn with_node_statuses(&self, mut findings: Findings) -> Findings {
-        let mut excused: Vec<_> = findings
+    fn with_node_statuses(&self, mut findings: HealthReport) -> HealthReport {
+        let mut ignored: Vec<_> = findings
             .drained_nodes
             .iter()
             .map(|it| host_of(&it.client_address).to_owned())
@@ -217,21 +217,21 @@ impl HealthCommand {
             let answer = status::fetch_status(address, false);
             // Ignore one unresponsive address per drained node. Match by host, as the shard map has no admin addresses.
             if let Some(at) =
-                excused.iter().position(|it| answer.is_err() && it == host_of(address))
+                ignored.iter().position(|it| answer.is_err() && it == host_of(address))
             {
-                excused.swap_remove(at);
+                ignored.swap_remove(at);
                 continue;
             }
             findings.detected.extend(check_node_status(address, &answer, &findings.membership));
             findings.node_statuses.extend(answer);
         }
-        let apart = status::cluster_mismatch(&findings.node_statuses);
-        findings.detected.extend(apart.map(|message| symptom_finding("", message)));
+        let mismatch = status::cluster_mismatch(&findings.node_statuses);
+        findings.detected.extend(mismatch.map(|message| symptom_finding("", message)));
         findings
     }
 }
 
-impl Findings {
+impl HealthReport {
     /// Adds the `problems` that nodes report, except those that this command already found or saw resolved.
     fn with_problems(mut self, mut problems: Vec<Problem>) -> Self {
         problems.retain(|problem| self.detected.iter().all(|found| found.rule != problem.rule));
@@ -247,13 +247,13 @@ impl Findings {
 
     /// Suggests balancing for memory problems if another node has free memory, which the reporting node cannot know.
     fn advise_balancing(&self, problems: &mut [Problem]) {
-        let mut of_memory: Vec<_> = problems
+        let mut memory_problems: Vec<_> = problems
             .iter_mut()
             .filter(|it| MEMORY_HEALTH_RULES.contains(&it.rule.as_str()))
             .collect();
-        let has_room = |node| of_memory.iter().all(|it| !it.nodes.contains(node));
+        let has_room = |node| memory_problems.iter().all(|it| !it.nodes.contains(node));
         if self.balance_candidates.iter().any(has_room) {
-            for problem in &mut of_memory {
+            for problem in &mut memory_problems {
                 problem.remedy = format!("{BALANCING_OFF_HINT} {}", problem.remedy);
             }
         }
@@ -287,13 +287,13 @@ impl Findings {
             match rule {
                 _ if rule == rules::NODE_DOWN.name => status.peers().any(is_back),
                 _ if rule == rules::NODE_REFUSED.name => true,
-                _ => rules::shows_in_status(rule) && status.is_ready,
+                _ => rules::is_status_rule(rule) && status.is_ready,
             }
         };
-        let has_recanted = |node: &NodeId| {
+        let is_resolved = |node: &NodeId| {
             self.node_statuses.iter().any(|it| it.json["node"] == node.0 && is_refuted_by(it))
         };
-        !problem.nodes.is_empty() && problem.nodes.iter().all(has_recanted)
+        !problem.nodes.is_empty() && problem.nodes.iter().all(is_resolved)
     }
 
     fn is_healthy(&self) -> bool {
@@ -366,8 +366,8 @@ fn fails_check(problem: &Problem) -> bool {
 
 /// Returns whether `problem` is of a kind that disappears once nodes have started.
 fn may_be_stale(problem: &Problem) -> bool {
-    let of_nodes = [rules::NODE_DOWN, rules::NODE_REFUSED];
-    rules::shows_in_status(&problem.rule) || of_nodes.iter().any(|it| it.name == problem.rule)
+    let node_rules = [rules::NODE_DOWN, rules::NODE_REFUSED];
+    rules::is_status_rule(&problem.rule) || node_rules.iter().any(|it| it.name == problem.rule)
 }
 
 fn format_problem(problem: &Problem) -> String {
@@ -432,8 +432,8 @@ fn check_group(
         Ok(members) => {
             rules::check_group(&LedGroup { members, target_members: &placed.members, replicas })
         }
-        Err(why) => {
-            let message = format!("{} has no leader that answers: {}", placed.group, why.text());
+        Err(error) => {
+            let message = format!("{} has no leader that answers: {}", placed.group, error.text());
             vec![rules::NO_LEADER.finding(placed.group, message)]
         }
     }
@@ -443,48 +443,50 @@ fn check_group(
 fn check_node_status(
     address: &str,
     answer: &Result<NodeStatus, AdminError>,
-    roster: &Membership,
+    membership: &Membership,
 ) -> Vec<Finding> {
     let status = match answer {
         Ok(status) => status,
         Err(AdminError::Starting(cause)) => {
             return vec![rules::CATCHING_UP.finding(address, cause.clone())];
         }
-        Err(why) => return vec![symptom_finding(address, format!("no answer: {}", why.cause()))],
+        Err(error) => {
+            return vec![symptom_finding(address, format!("no answer: {}", error.cause()))];
+        }
     };
     let node = NodeId(status.json["node"].as_u64().unwrap_or_default());
-    if roster.is_removed(node, status) {
+    if membership.is_removed(node, status) {
         return vec![rules::NODE_REMOVED.finding(node, format!("{node} {REMOVED_MESSAGE}"))];
     }
     let replicas = status.groups().filter_map(|it| Some((it, Replica::deserialize(it).ok()?)));
-    let (left, held): (Vec<_>, Vec<_>) = replicas.partition(|(group, replica)| {
-        group["leader"].is_null() && roster.has_left(node, replica.group)
+    let (left, hosted): (Vec<_>, Vec<_>) = replicas.partition(|(group, replica)| {
+        group["leader"].is_null() && membership.has_left(node, replica.group)
     });
-    let mut troubles = Vec::new();
+    let mut problems = Vec::new();
     if status.is_catching_up() {
-        troubles.push(rules::CATCHING_UP.finding(node, status.reason.clone()));
+        problems.push(rules::CATCHING_UP.finding(node, status.reason.clone()));
     } else if !left.is_empty() {
         let message = format!(
             "{node} still has replicas of groups that it has left. Wait until it has deleted them."
         );
-        troubles.push(symptom_finding(address, message));
+        problems.push(symptom_finding(address, message));
     } else if !status.is_ready {
-        troubles.push(symptom_finding(address, format!("{node} is not ready: {}", status.reason)));
+        problems.push(symptom_finding(address, format!("{node} is not ready: {}", status.reason)));
     }
-    for (group, replica) in held {
+    for (group, replica) in hosted {
         if group["leader"].is_null() {
             let message = format!("{node}: its replica of {} knows no leader", replica.group);
-            troubles.push(rules::NO_LEADER.finding(replica.group, message));
-            troubles.extend(check_awaited_members(replica.group, group));
+            problems.push(rules::NO_LEADER.finding(replica.group, message));
+            problems.extend(check_awaited_members(replica.group, group));
         }
-        troubles.extend(rules::check_replica(node, &replica));
+        problems.extend(rules::check_replica(node, &replica));
     }
     for refused in status.rejected_peers() {
         let (other, remedy) = (&refused["node"], refused["remedy"].as_str().unwrap_or_default());
         let message = format!("{node} refuses n{other}; {remedy}");
-        troubles.push(rules::NODE_REFUSED.finding(format!("n{other}"), message));
+        problems.push(rules::NODE_REFUSED.finding(format!("n{other}"), message));
     }
-    troubles
+    problems
 }
 
 /// Returns a finding if an empty replica is waiting for other members at its first start.
@@ -519,17 +521,17 @@ mod tests {
     #[test]
     fn group_is_healthy_with_intended_members_and_little_lag() {
         let view = sample_view();
-        let troubles = |answer| finding_messages(&check_group(&view, &view.groups[0], &answer));
-        assert_eq!(troubles(Ok(group_members(&[2, 1], TOLERATED_LAG))), [""; 0]);
-        assert!(troubles(Ok(group_members(&[1, 3], 0)))[0].contains("from n1,n3 to n1,n2"));
+        let problems = |answer| finding_messages(&check_group(&view, &view.groups[0], &answer));
+        assert_eq!(problems(Ok(group_members(&[2, 1], TOLERATED_LAG))), [""; 0]);
+        assert!(problems(Ok(group_members(&[1, 3], 0)))[0].contains("from n1,n3 to n1,n2"));
         assert!(
-            troubles(Ok(group_members(&[1, 2], TOLERATED_LAG + 1)))[1].contains("n2 lacks 1001")
+            problems(Ok(group_members(&[1, 2], TOLERATED_LAG + 1)))[1].contains("n2 lacks 1001")
         );
-        let silent = Err(AdminError::NoResponse("a:1: nobody".to_owned()));
-        assert!(troubles(silent)[0].contains("no leader"));
+        let no_response = Err(AdminError::NoResponse("a:1: nobody".to_owned()));
+        assert!(problems(no_response)[0].contains("no leader"));
         let mut one_down = group_members(&[1, 2], 0);
         one_down.replicas[1].up = false;
-        assert_eq!(troubles(Ok(one_down)), ["g1: the replica on n2 is down"]);
+        assert_eq!(problems(Ok(one_down)), ["g1: the replica on n2 is down"]);
     }
 
     #[test]
@@ -548,18 +550,18 @@ mod tests {
     #[test]
     fn a_replica_that_knows_no_leader_is_named() {
         let lost = Ok(sample_status(false));
-        let troubles = finding_messages(&check_node_status("a:1", &lost, &Membership::default()));
-        assert_eq!(troubles[1..], ["n1: its replica of g2 knows no leader"]);
+        let problems = finding_messages(&check_node_status("a:1", &lost, &Membership::default()));
+        assert_eq!(problems[1..], ["n1: its replica of g2 knows no leader"]);
         assert_eq!(check_node_status("a:1", &Ok(sample_status(true)), &Membership::default()), []);
     }
 
     #[test]
     fn removed_node_is_reported_once_without_leader_problems() {
-        let line = |removed: bool, roster: Membership| {
+        let line = |removed: bool, membership: Membership| {
             let mut status = sample_status(false);
             (status.json["removed"], status.json["epoch"]) = (json!(removed), json!(2));
-            let detected = check_node_status("a:1", &Ok(status), &roster);
-            let (causes, _) = Findings { detected, ..Findings::default() }.cause_lines();
+            let detected = check_node_status("a:1", &Ok(status), &membership);
+            let (causes, _) = HealthReport { detected, ..HealthReport::default() }.cause_lines();
             assert_eq!(causes.len(), 1, "{causes:?}");
             causes.concat()
         };
@@ -580,7 +582,7 @@ mod tests {
         let code = |rule: &str, severity| {
             let (rule, message) = (rule.to_owned(), "it".to_owned());
             let problem = Problem { rule, severity, message, ..Problem::default() };
-            let shown = Findings::default().with_problems(vec![problem]).render(false);
+            let shown = HealthReport::default().with_problems(vec![problem]).render(false);
             assert!(shown.text.contains("\n  it"), "{shown:?}");
             shown.code
         };
@@ -604,7 +606,7 @@ mod tests {
                 ..rule.finding(node, "it is full".to_owned()).to_problem()
             };
             let balance_candidates = balance_candidates(&view, &[(1, true), (2, true)]);
-            let findings = Findings { balance_candidates, ..Findings::default() };
+            let findings = HealthReport { balance_candidates, ..HealthReport::default() };
             let shown = findings.with_problems(full.iter().map(problem).collect()).render(false);
             shown.text.contains("--balance on")
         };
@@ -624,7 +626,7 @@ mod tests {
                 Problem { rule, subject, nodes: vec![NodeId(reporter)], ..Problem::default() };
             let node_statuses = vec![status.clone()];
             let findings =
-                Findings { node_statuses, master_responded: true, ..Findings::default() };
+                HealthReport { node_statuses, master_responded: true, ..HealthReport::default() };
             !findings.with_problems(vec![problem]).reported.is_empty()
         };
         assert!(!is_kept("node_down", "n2", 1) && is_kept("node_down", "n3", 1));
@@ -639,10 +641,10 @@ mod tests {
         let view = sample_view();
         let detected = check_liveness(&view, &[(1, true), (2, false)]);
         assert_eq!(detected.len(), 1);
-        let shown = Findings { detected, ..Findings::default() }.render(false);
+        let shown = HealthReport { detected, ..HealthReport::default() }.render(false);
         assert!(shown.code == 1 && shown.text.contains("n2 is down"), "{shown:?}");
-        assert_eq!(Findings::default().render(true).code, 0);
-        let healthy = Findings::default().render(false).text;
+        assert_eq!(HealthReport::default().render(true).code, 0);
+        let healthy = HealthReport::default().render(false).text;
         assert!(healthy.starts_with("healthy: epoch 0, 0 nodes, 0 groups, every group has"));
     }
 }

@@ -13,7 +13,7 @@ mod status;
 mod usage;
 mod users;
 mod views;
-mod watching;
+mod watch;
 
 use std::process::ExitCode;
 

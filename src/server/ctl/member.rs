@@ -12,7 +12,7 @@ use sunstar_admin::{GroupError, Replacement, ReplacementStep};
 use sunstar_base::{Incarnation, NodeId};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_remote::asking::{AdminError, PollTimer};
+use sunstar_remote::admin_request::{AdminError, PollTimer};
 use sunstar_remote::master::MasterClient;
 
 use super::outcome::{ChangeError, print_outcome};
@@ -57,36 +57,36 @@ impl ReplaceCommand {
     }
 
     fn execute(&self) -> Result<Replacement, ChangeError> {
-        let mut pauses = PollTimer::with_timeout(self.wait_timeout);
+        let mut timer = PollTimer::with_timeout(self.wait_timeout);
         let mut last = None;
         loop {
-            match self.request(&pauses) {
+            match self.request(&timer) {
                 Ok(replacement) if replacement.is_done() || self.wait_timeout.is_zero() => {
                     return Ok(replacement);
                 }
-                Ok(replacement) if pauses.polls_left() == 0 => {
+                Ok(replacement) if timer.polls_left() == 0 => {
                     return Err(timeout_error(&replacement));
                 }
                 Ok(replacement) => last = Some(replacement),
                 // Retry on `NoChange` too, because the restarted node may not have connected yet.
-                Err(why)
-                    if (why.is_no_response() || why.has_reason(GroupError::NoChange))
-                        && pauses.polls_left() > 0 => {}
-                Err(why) => {
+                Err(error)
+                    if (error.is_no_response() || error.has_reason(GroupError::NoChange))
+                        && timer.polls_left() > 0 => {}
+                Err(error) => {
                     // If the deadline cut off the last request, report a timeout with the last known state.
-                    let last = last.filter(|_| why.is_no_response());
-                    return Err(last.as_ref().map_or(why.into(), timeout_error));
+                    let last = last.filter(|_| error.is_no_response());
+                    return Err(last.as_ref().map_or(error.into(), timeout_error));
                 }
             }
-            pauses.wait();
+            timer.wait();
         }
     }
 
-    fn request(&self, pauses: &PollTimer) -> Result<Replacement, AdminError> {
+    fn request(&self, timer: &PollTimer) -> Result<Replacement, AdminError> {
         let timeout = if self.wait_timeout.is_zero() {
             REQUEST_TIMEOUT
         } else {
-            pauses.time_left().clamp(REQUEST_TIMEOUT_MIN, REQUEST_TIMEOUT)
+            timer.time_left().clamp(REQUEST_TIMEOUT_MIN, REQUEST_TIMEOUT)
         };
         self.client.replace_node(self.node, self.incarnation, timeout)
     }
@@ -116,9 +116,10 @@ fn replacement_table(replacement: &Replacement) -> String {
             ReplacementStep::OldOut => "catching up",
             ReplacementStep::Done => "done",
         };
-        let trouble = group.trouble.as_ref();
-        let why = trouble.map(|it| format!(": {}; {}", it.message, it.remedy)).unwrap_or_default();
-        writeln!(text, "{:<4}  {step}{why}", group.group.to_string()).expect("strings take all");
+        let problem = group.trouble.as_ref();
+        let reason =
+            problem.map(|it| format!(": {}; {}", it.message, it.remedy)).unwrap_or_default();
+        writeln!(text, "{:<4}  {step}{reason}", group.group.to_string()).expect("strings take all");
     }
     text
 }

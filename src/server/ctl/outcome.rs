@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::AdminError;
+use sunstar_remote::admin_request::AdminError;
 
 /// The reason why a cluster change failed or did not finish.
 #[derive(Debug)]
@@ -35,8 +35,8 @@ impl ChangeError {
 }
 
 impl From<AdminError> for ChangeError {
-    fn from(why: AdminError) -> Self {
-        Self { json: why.json(), failure: why.into() }
+    fn from(error: AdminError) -> Self {
+        Self { json: error.json(), failure: error.into() }
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn print_outcome<T: Serialize>(
     match outcome {
         Ok(state) if as_json => println!("{}", serde_json::to_string(&state).expect("plain data")),
         Ok(state) => print!("{}", table(&state)),
-        Err(trouble) => return trouble.report(as_json),
+        Err(error) => return error.report(as_json),
     }
     ExitCode::SUCCESS
 }

@@ -9,13 +9,13 @@ use sunstar_base::{GroupId, NodeId, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, is_json, required_arg, seconds, value_flag};
 use sunstar_metrics::SupervisionReport;
-use sunstar_placement::{PlanStatus, ZoneExposure};
-use sunstar_remote::asking::AdminError;
+use sunstar_placement::{PlanStatus, ZoneLossImpact};
+use sunstar_remote::admin_request::AdminError;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::force::{force_flag, is_forced};
 use super::views::all_groups;
-use super::watching::{CommandOutput, print_or_watch, watch_flag, watch_interval};
+use super::watch::{CommandOutput, print_or_watch, watch_flag, watch_interval};
 
 const PLAN_HELP: &str = "\
 The cluster takes one step at a time: it repairs, spreads replicas over zones, and evens out bytes and
@@ -76,7 +76,7 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
         );
         match view.and_then(|view| render_plan(&master, &view, as_json)) {
             Ok(text) => CommandOutput { text, ..CommandOutput::default() },
-            Err(why) => CommandOutput::from_error(&why, as_json),
+            Err(error) => CommandOutput::from_error(&error, as_json),
         }
     }))
 }
@@ -126,7 +126,7 @@ fn check_zone_exists(zone: &str, master: &MasterClient) -> Result<(), Failure> {
 }
 
 /// Computes the impact of losing each zone. For `liveness`, see [`MasterClient::liveness`].
-pub(super) fn zone_risks(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<ZoneExposure> {
+pub(super) fn zone_risks(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<ZoneLossImpact> {
     let Some(outlook) = &view.outlook else { return Vec::new() };
     let down: Vec<_> = liveness.iter().filter(|it| !it.1).map(|it| NodeId(it.0)).collect();
     let groups: Vec<_> = all_groups(view)

@@ -10,7 +10,7 @@ use sunstar_cli::table::render;
 use sunstar_remote::master::MasterClient;
 use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_status};
 
-use super::watching::{CommandOutput, print_or_watch, watch_interval};
+use super::watch::{CommandOutput, print_or_watch, watch_interval};
 
 /// Prints the status of the nodes in `--admin-addr`. Exit code 0: all are ready; 1: one is not ready; 3: one does not
 /// respond.
@@ -111,7 +111,7 @@ fn owned_row<const N: usize>(texts: [&str; N]) -> Row<N> {
     texts.map(str::to_owned)
 }
 
-/// Returns a sort key that orders rows by group, then by lane.
+/// Returns a sort key that orders rows by group, then by lane (one of a group's Raft logs).
 fn group_sort_key<const N: usize>(row: &Row<N>) -> (u32, u32) {
     let group = row[0].parse::<GroupId>().ok();
     group.map_or((u32::MAX, 0), |group| (group.base().0, group.lane()))
@@ -146,8 +146,9 @@ fn epoll_note(status: &NodeStatus) -> Option<String> {
 /// Describes a peer whose incarnation this node rejects.
 fn rejected_peer_note(status: &NodeStatus, refused: &Value) -> String {
     let text = |key: &str| refused[key].as_str().unwrap_or("-");
-    let (by, node, incarnation) = (&status.json["node"], &refused["node"], text("incarnation"));
-    format!("n{by} refuses n{node} as incarnation {incarnation}; {}\n", text("remedy"))
+    let (reporter, node, incarnation) =
+        (&status.json["node"], &refused["node"], text("incarnation"));
+    format!("n{reporter} refuses n{node} as incarnation {incarnation}; {}\n", text("remedy"))
 }
 
 /// Describes a peer whose clock is too far ahead of this node's.
@@ -156,9 +157,11 @@ fn clock_skew_note(status: &NodeStatus, peer: &Value) -> Option<String> {
         (peer["clock"]["ahead_us"].as_i64()?, peer["clock"]["within_us"].as_u64()?);
     // Only the node whose clock is behind reports the skew, so that each pair appears once.
     let ahead = u64::try_from(ahead).ok().filter(|ahead| *ahead > within + CLOCK_SKEW_MAX_US)?;
-    let (by, node) = (&status.json["node"], &peer["node"]);
+    let (reporter, node) = (&status.json["node"], &peer["node"]);
     let ahead = ahead / 1_000;
-    Some(format!("the clock of n{node} is {ahead} ms ahead of that of n{by}: set both by NTP\n"))
+    Some(format!(
+        "the clock of n{node} is {ahead} ms ahead of that of n{reporter}: set both by NTP\n"
+    ))
 }
 
 fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
@@ -178,7 +181,7 @@ fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
     ]
 }
 
-/// Builds the table row for one lane of a multi-lane group, as seen by one node.
+/// Builds the table row for one lane (Raft log) of a multi-leader group, as seen by one node.
 fn lane_row(status: &NodeStatus, lane: &Value) -> Row<6> {
     let number = |key: &str| lane[key].as_u64().unwrap_or_default();
     let frontier = number("frontier_us");
@@ -211,9 +214,9 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Builds the status of a node with one core and two groups. The second has a leader only if `led` is true.
-    pub(crate) fn sample_status(led: bool) -> NodeStatus {
-        let leader = if led { Value::from(2) } else { Value::Null };
+    /// Builds the status of a node with one core and two groups. The second has a leader only if `has_leader` is true.
+    pub(crate) fn sample_status(has_leader: bool) -> NodeStatus {
+        let leader = if has_leader { Value::from(2) } else { Value::Null };
         let json = json!({
             "node": 1, "stalls": 0, "cores": [{
                 "core": 0, "commands": 7, "groups": [
@@ -224,7 +227,7 @@ pub(crate) mod tests {
                 ],
             }],
         });
-        NodeStatus { json, is_ready: led, reason: "group g2 has no leader".to_owned() }
+        NodeStatus { json, is_ready: has_leader, reason: "group g2 has no leader".to_owned() }
     }
 
     #[test]
@@ -249,15 +252,15 @@ pub(crate) mod tests {
     #[test]
     fn clock_skew_is_reported() {
         let mut status = sample_status(true);
-        let said = |status: &NodeStatus| {
+        let render = |status: &NodeStatus| {
             status.peers().filter_map(|peer| clock_skew_note(status, peer)).collect::<Vec<_>>()
         };
         let peer = |node: u64, ahead_us: i64| json!({ "node": node, "clock": { "ahead_us": ahead_us, "within_us": 400 } });
         status.json["peers"] =
             json!([peer(2, 1_234_567), peer(3, -1_234_567), peer(4, 10_400), { "node": 5 }]);
-        let said = said(&status);
-        assert_eq!(said.len(), 1, "{said:?}");
-        assert!(said[0].contains("n2 is 1234 ms ahead of that of n1"), "{said:?}");
+        let render = render(&status);
+        assert_eq!(render.len(), 1, "{render:?}");
+        assert!(render[0].contains("n2 is 1234 ms ahead of that of n1"), "{render:?}");
     }
 
     #[test]

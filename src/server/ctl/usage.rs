@@ -7,12 +7,12 @@ use clap::{Arg, ArgMatches, Command};
 use sunstar_base::slot_runs::{self, Run};
 use sunstar_cli::is_json;
 use sunstar_cli::table::render;
-use sunstar_metrics::{TopKey, Usage};
+use sunstar_metrics::{KeyspaceUsage, TopKey};
 use sunstar_placement::mebibytes;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::header_row;
-use super::watching::{CommandOutput, print_or_watch, watch_flag, watch_interval};
+use super::watch::{CommandOutput, print_or_watch, watch_flag, watch_interval};
 
 /// The number of rows in the tables of hottest and largest slots.
 const TOP_N: usize = 5;
@@ -39,9 +39,9 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
     let runs = matches.get_one::<Vec<Run>>("slots");
     print_or_watch(watch_interval(matches), || {
-        let mut usage: Usage = match master.get("/usage") {
+        let mut usage: KeyspaceUsage = match master.get("/usage") {
             Ok(usage) => usage,
-            Err(why) => return CommandOutput::from_error(&why, as_json),
+            Err(error) => return CommandOutput::from_error(&error, as_json),
         };
         for (group, runs) in usage.groups.iter_mut().zip(runs.iter().cycle()) {
             group
@@ -57,7 +57,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     })
 }
 
-fn render_summary(usage: &Usage) -> String {
+fn render_summary(usage: &KeyspaceUsage) -> String {
     let groups = usage.groups.iter().filter(|it| !it.slots.is_empty()).map(|group| {
         let (bytes, commands) = group.totals();
         vec![group.group.to_string(), mebibytes(bytes), commands.to_string()]
@@ -85,7 +85,7 @@ fn render_summary(usage: &Usage) -> String {
 
 /// Renders a table of up to `count` slots, highest `rank` first.
 fn slot_table(
-    usage: &Usage,
+    usage: &KeyspaceUsage,
     title: &str,
     rank: fn(&(u16, u64, u64)) -> Option<u64>,
     count: usize,

@@ -11,7 +11,7 @@ use sunstar_admin::UserOperation;
 use sunstar_cli::access::read_password;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_remote::asking::post_json;
+use sunstar_remote::admin_request::post_json;
 use sunstar_remote::master::MasterClient;
 
 use super::outcome::ChangeError;

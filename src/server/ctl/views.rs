@@ -11,10 +11,10 @@ use sunstar_base::{GroupId, NodeId, slot_runs};
 use sunstar_cli::is_json;
 use sunstar_cli::table::render;
 use sunstar_placement::{FIRST_EPOCH, Policy};
-use sunstar_remote::asking::AdminError;
+use sunstar_remote::admin_request::AdminError;
 use sunstar_remote::master::MasterClient;
 
-use super::watching::{CommandOutput, print_or_watch, watch_interval};
+use super::watch::{CommandOutput, print_or_watch, watch_interval};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ViewKind {
@@ -59,7 +59,7 @@ impl ViewCommand {
     pub(crate) fn run(&self) -> ExitCode {
         print_or_watch(self.interval, || {
             self.query_and_render()
-                .unwrap_or_else(|why| CommandOutput::from_error(&why, self.as_json))
+                .unwrap_or_else(|error| CommandOutput::from_error(&error, self.as_json))
         })
     }
 
@@ -109,8 +109,9 @@ fn nodes_table(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
     let mut rows = vec![header_row(&headings)];
     let policy = view.outlook.as_ref().map(|it| it.policy.clone()).unwrap_or_default();
     for NodePlacement { node, client_address, peer_address, draining } in &view.nodes {
-        let count =
-            |is_so: &dyn Fn(&&GroupPlacement) -> bool| all_groups(view).filter(is_so).count();
+        let count = |predicate: &dyn Fn(&&GroupPlacement) -> bool| {
+            all_groups(view).filter(predicate).count()
+        };
         rows.push(vec![
             node.to_string(),
             is_up(node.0, liveness).map_or("-", |up| if up { "yes" } else { "no" }).to_owned(),
@@ -154,7 +155,7 @@ pub(super) fn groups_table(view: &PlacementView) -> String {
         } else {
             "serving"
         };
-        let said = |count: fn(&GroupProgress) -> u64| {
+        let count_cell = |count: fn(&GroupProgress) -> u64| {
             group.progress.as_ref().map_or("-".to_owned(), |progress| count(progress).to_string())
         };
         rows.push(vec![
@@ -163,9 +164,9 @@ pub(super) fn groups_table(view: &PlacementView) -> String {
             group.slot_count.to_string(),
             format_nodes(&group.members),
             format_nodes(&preferred_leaders(group)),
-            said(|progress| progress.epoch),
-            said(|progress| progress.arriving.into()),
-            said(|progress| progress.leaving.into()),
+            count_cell(|progress| progress.epoch),
+            count_cell(|progress| progress.arriving.into()),
+            count_cell(|progress| progress.leaving.into()),
         ]);
     }
     format!("epoch {}\n\n{}", view.epoch, render(&rows))
@@ -218,18 +219,18 @@ pub(super) struct PendingMoves {
 
 impl PendingMoves {
     pub(super) fn from_view(view: &PlacementView) -> Self {
-        let mut movement = Self::default();
+        let mut moves = Self::default();
         for group in view.groups.iter().filter(|it| !it.stranded) {
             let Some(progress) = &group.progress else {
-                movement.unreported_groups += 1;
+                moves.unreported_groups += 1;
                 continue;
             };
-            movement.arriving_slots += u64::from(progress.arriving);
-            movement.leaving_slots += u64::from(progress.leaving);
-            movement.lagging_groups += usize::from(progress.epoch < view.epoch);
-            movement.misplaced_groups += usize::from(progress.members_epoch < group.members_epoch);
+            moves.arriving_slots += u64::from(progress.arriving);
+            moves.leaving_slots += u64::from(progress.leaving);
+            moves.lagging_groups += usize::from(progress.epoch < view.epoch);
+            moves.misplaced_groups += usize::from(progress.members_epoch < group.members_epoch);
         }
-        movement
+        moves
     }
 
     /// Returns whether all groups report that their slots and replicas match the shard map.

@@ -7,13 +7,13 @@ use sunstar_io::memory_file_system;
 use tempfile::TempDir;
 
 /// The folder that holds the nodes' configuration files, data and logs.
-pub(crate) struct Folder {
+pub(crate) struct ClusterDir {
     path: PathBuf,
     /// The guard that deletes a temporary folder when dropped.
     temp_dir: Option<TempDir>,
 }
 
-impl Folder {
+impl ClusterDir {
     /// Opens the folder at `path`, creating it if necessary.
     ///
     /// # Errors
@@ -32,22 +32,22 @@ impl Folder {
     /// # Errors
     /// If no location qualifies.
     pub(crate) fn temporary(keep: bool) -> io::Result<Self> {
-        let places = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
+        let candidates = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
         let create_in =
-            |place| tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(place).ok();
-        let on_disk = |place: &&PathBuf| matches!(memory_file_system(place), Ok(None));
-        let Some(made) = places.iter().filter(on_disk).find_map(create_in) else {
+            |parent| tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(parent).ok();
+        let on_disk = |parent: &&PathBuf| matches!(memory_file_system(parent), Ok(None));
+        let Some(created) = candidates.iter().filter(on_disk).find_map(create_in) else {
             return Err(io::Error::other(format!(
                 "{}, the current directory and /var/tmp are in memory or not writable: name a directory \
                  on a disk with --dir",
-                places[0].display()
+                candidates[0].display()
             )));
         };
-        let path = made.path().canonicalize()?;
+        let path = created.path().canonicalize()?;
         if keep {
-            return Ok(Self { path: made.keep().canonicalize()?, temp_dir: None });
+            return Ok(Self { path: created.keep().canonicalize()?, temp_dir: None });
         }
-        Ok(Self { path, temp_dir: Some(made) })
+        Ok(Self { path, temp_dir: Some(created) })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -66,13 +66,13 @@ mod tests {
 
     #[test]
     fn temporary_folder_is_removed_unless_kept() {
-        let gone = Folder::temporary(false).expect("made");
-        let path = gone.path().to_owned();
-        assert!(path.is_dir() && gone.is_temporary());
-        drop(gone);
+        let removed = ClusterDir::temporary(false).expect("made");
+        let path = removed.path().to_owned();
+        assert!(path.is_dir() && removed.is_temporary());
+        drop(removed);
         assert!(!path.exists());
 
-        let kept = Folder::temporary(true).expect("made");
+        let kept = ClusterDir::temporary(true).expect("made");
         let path = kept.path().to_owned();
         drop(kept);
         std::fs::remove_dir(&path).expect("still there");

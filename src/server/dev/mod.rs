@@ -8,13 +8,13 @@
 //! Each node is an ordinary `sunstar start --config n1.toml`, the same as in production. The nodes exit with this
 //! process, however it ends.
 
+mod benchmark;
 mod folder;
-mod interrupt;
-mod measure;
 mod node;
 mod options;
 mod plan;
 mod ports;
+mod signals;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -25,11 +25,11 @@ use sunstar_remote::status;
 
 use super::config::cpu_list;
 use super::config::machine::Machine;
-use folder::Folder;
-use interrupt::Interrupt;
+use folder::ClusterDir;
 use node::{Node, NodePlan};
 use options::Options;
 pub(super) use options::command;
+use signals::SignalListener;
 
 /// Runs the development cluster. Exits with 0 only if the benchmark had no errors.
 ///
@@ -40,10 +40,10 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     if let Some(cpus) = &options.cpuset {
         apply_cpuset(cpus).map_err(|cause| Failure::usage(format!("--cpuset {cpus}: {cause}")))?;
     }
-    let mut interrupt = Interrupt::listen().map_err(Failure::general)?;
+    let mut interrupt = SignalListener::listen().map_err(Failure::general)?;
     let folder = match &options.dir {
-        Some(path) => Folder::open_or_create(path.as_ref()),
-        None => Folder::temporary(options.keep),
+        Some(path) => ClusterDir::open_or_create(path.as_ref()),
+        None => ClusterDir::temporary(options.keep),
     }
     .map_err(Failure::general)?;
     let mut nodes = Vec::new();
@@ -60,7 +60,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     done
 }
 
-/// Keeps this process on the listed CPUs. The nodes inherit them.
+/// Sets this process's CPU affinity to `list`. The node processes inherit it.
 fn apply_cpuset(list: &str) -> Result<(), String> {
     let (machine, cpus) = (Machine::detect(), cpu_list::parse(list)?);
     machine.check_cpus_allowed(&cpus)?;
@@ -68,12 +68,12 @@ fn apply_cpuset(list: &str) -> Result<(), String> {
 }
 
 fn run_cluster(
-    folder: &Folder,
+    folder: &ClusterDir,
     options: &Options,
     nodes: &mut Vec<Node>,
-    interrupt: &mut Interrupt,
+    interrupt: &mut SignalListener,
 ) -> Result<ExitCode, Failure> {
-    for plan in plan::plan(folder.path(), options)? {
+    for plan in plan::plan_nodes(folder.path(), options)? {
         nodes.push(Node::start(plan, options.io_backend.as_deref()).map_err(Failure::general)?);
     }
     await_ready(nodes, interrupt)?;
@@ -81,10 +81,10 @@ fn run_cluster(
     let mut code = ExitCode::SUCCESS;
     if options.duration_s > 0 {
         let targets: Vec<_> = nodes.iter().map(|node| node.plan.client_address.clone()).collect();
-        code = measure::run_benchmark(targets.clone(), options, interrupt)?;
-        let is_discarded =
-            folder.is_temporary() && (options.once || interrupt.wait(measure::SIGNAL_POLL_TIMEOUT));
-        if !is_discarded && let Err(cause) = measure::delete_keys(&targets, interrupt) {
+        code = benchmark::run_benchmark(targets.clone(), options, interrupt)?;
+        let is_discarded = folder.is_temporary()
+            && (options.once || interrupt.wait(benchmark::SIGNAL_POLL_TIMEOUT));
+        if !is_discarded && let Err(cause) = benchmark::delete_keys(&targets, interrupt) {
             eprintln!("Some of the load's keys (load-*) were not deleted: {cause}");
         }
     }
@@ -96,7 +96,7 @@ fn run_cluster(
 }
 
 /// Waits until every node serves and every group has a leader.
-fn await_ready(nodes: &mut [Node], interrupt: &mut Interrupt) -> Result<(), Failure> {
+fn await_ready(nodes: &mut [Node], interrupt: &mut SignalListener) -> Result<(), Failure> {
     let mut last = Vec::new();
     for _ in 0..READY_POLLS_MAX {
         for node in nodes.iter_mut() {
@@ -128,11 +128,11 @@ fn not_ready_reason(node: &Node) -> Option<String> {
             Some(format!("{} knows no leader of some groups", node.plan.id))
         }
         Ok(_) => None,
-        Err(why) => Some(format!("{}: {}", node.plan.id, why.cause())),
+        Err(error) => Some(format!("{}: {}", node.plan.id, error.cause())),
     }
 }
 
-fn print_addresses(nodes: &[Node], folder: &Folder) {
+fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
     eprintln!("Three nodes are ready; their data and logs are in {}", folder.path().display());
     for node in nodes {
         let pid = node.pid().map_or("gone".to_owned(), |pid| pid.to_string());
@@ -154,7 +154,8 @@ fn print_addresses(nodes: &[Node], folder: &Folder) {
 }
 
 fn print_suggestions(nodes: &[Node]) {
-    let join = |of: fn(&Node) -> &str| nodes.iter().map(of).collect::<Vec<_>>().join(",");
+    let join =
+        |address_of: fn(&Node) -> &str| nodes.iter().map(address_of).collect::<Vec<_>>().join(",");
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
     eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
     let target = &nodes[0].plan.client_address;
@@ -178,7 +179,7 @@ fn print_suggestions(nodes: &[Node]) {
 }
 
 /// Blocks until a signal arrives, and reports any node that exits meanwhile.
-fn wait_for_signal(nodes: &mut [Node], interrupt: &mut Interrupt) {
+fn wait_for_signal(nodes: &mut [Node], interrupt: &mut SignalListener) {
     while !interrupt.wait(EXIT_POLL_INTERVAL) {
         for node in nodes.iter_mut() {
             if let Some(end) = node.take_exit_status() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::interrupt::Interrupt;
+use super::signals::SignalListener;
 use crate::base::NodeId;
 use crate::server::config::settings::SETTINGS;
 use crate::server::node::start::EXIT_WITH_PARENT;
@@ -92,7 +92,7 @@ impl Node {
 }
 
 /// Sends SIGTERM to all nodes, and kills any that are still running after ten seconds or another signal.
-pub(crate) fn stop_nodes(nodes: &mut [Node], interrupt: &mut Interrupt) {
+pub(crate) fn stop_nodes(nodes: &mut [Node], interrupt: &mut SignalListener) {
     for node in nodes.iter() {
         node.send_sigterm();
     }

@@ -36,7 +36,7 @@ const PORTS_PER_NODE: u16 = 3;
 ///
 /// # Errors
 /// If the files cannot be read or written, or conflict with the options.
-pub(crate) fn plan(folder: &Path, options: &Options) -> Result<Vec<NodePlan>, Failure> {
+pub(crate) fn plan_nodes(folder: &Path, options: &Options) -> Result<Vec<NodePlan>, Failure> {
     let ids: Vec<NodeId> = (1..=u64::from(NODE_COUNT)).map(NodeId).collect();
     let is_new = ids.iter().all(|&id| !config_path(folder, id).exists());
     if is_new {
@@ -135,12 +135,12 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
 /// starting several clusters, which would race for them.
 fn base_port(options: &Options) -> Result<u16, Failure> {
     let count = NODE_COUNT * (PORTS_PER_NODE + 1);
-    let wants_usual = options.resp_port.is_none();
-    if wants_usual && (DEFAULT_CLIENT_PORT..DEFAULT_CLIENT_PORT + count).all(ports::is_free) {
+    let use_defaults = options.resp_port.is_none();
+    if use_defaults && (DEFAULT_CLIENT_PORT..DEFAULT_CLIENT_PORT + count).all(ports::is_free) {
         return Ok(DEFAULT_CLIENT_PORT);
     }
     let first = ports::find_free_range(count, &[]).map_err(Failure::general)?;
-    if wants_usual {
+    if use_defaults {
         eprintln!(
             "Port {DEFAULT_CLIENT_PORT} or one of the next is in use, so the nodes' ports begin at {first}: give `put` and `get` \
              --target {first}."
@@ -225,14 +225,15 @@ mod tests {
     #[test]
     fn existing_config_files_are_reused() {
         let folder = tempfile::tempdir().expect("made");
-        let first = plan(folder.path(), &test_options(2)).expect("planned");
+        let first = plan_nodes(folder.path(), &test_options(2)).expect("planned");
         assert_eq!(first[2].client_address, "127.0.0.1:20006");
         assert_eq!(first[2].admin_address, "127.0.0.1:20008");
         assert_eq!(first[2].resp_cluster_addr, "127.0.0.1:20102".parse().ok());
-        let elsewhere = Options { base_port: Some(30_000), ..test_options(2) };
-        let again = plan(folder.path(), &elsewhere).expect("read");
-        assert_eq!(again[0].client_address, first[0].client_address);
-        let forwarding = plan(folder.path(), &Options { resp_forward: true, ..test_options(2) });
+        let other_ports = Options { base_port: Some(30_000), ..test_options(2) };
+        let reread = plan_nodes(folder.path(), &other_ports).expect("read");
+        assert_eq!(reread[0].client_address, first[0].client_address);
+        let forwarding =
+            plan_nodes(folder.path(), &Options { resp_forward: true, ..test_options(2) });
         assert!(forwarding.is_err_and(|error| error.text.contains("without --resp-forward")));
     }
 
@@ -240,7 +241,7 @@ mod tests {
     fn resp_forward_serves_non_cluster_clients_at_resp_port() {
         let folder = tempfile::tempdir().expect("a folder");
         let options = Options { groups: None, resp_forward: true, ..test_options(1) };
-        let first = &plan(folder.path(), &options).expect("read")[0];
+        let first = &plan_nodes(folder.path(), &options).expect("read")[0];
         assert_eq!(first.resp_plain_addr, "127.0.0.1:20100".parse().ok());
         assert!(first.resp_cluster_addr.is_some());
     }
@@ -250,7 +251,7 @@ mod tests {
         for (groups, gathers) in [(None, true), (Some(3), false)] {
             let (folder, mut layers) = (tempfile::tempdir().expect("made"), Layers::new());
             let plans =
-                plan(folder.path(), &Options { groups, ..test_options(1) }).expect("planned");
+                plan_nodes(folder.path(), &Options { groups, ..test_options(1) }).expect("planned");
             add_file(&mut layers, &plans[0].config_path).expect("written");
             let config = Config::from_layers(&layers, &Machine::detect()).expect("valid");
             assert_eq!(config.settings.node.auto_placement, gathers);
@@ -260,17 +261,21 @@ mod tests {
     #[test]
     fn reused_folder_rejects_a_different_group_count() {
         let folder = tempfile::tempdir().expect("made");
-        let with = |groups| plan(folder.path(), &Options { groups, ..test_options(1) });
-        assert!(with(Some(1)).is_ok() && with(None).is_ok());
-        assert!(with(Some(3)).is_err_and(|error| error.text.contains("was made for --groups 1")));
+        let plan_with = |groups| plan_nodes(folder.path(), &Options { groups, ..test_options(1) });
+        assert!(plan_with(Some(1)).is_ok() && plan_with(None).is_ok());
+        assert!(
+            plan_with(Some(3)).is_err_and(|error| error.text.contains("was made for --groups 1"))
+        );
     }
 
     #[test]
     fn reused_folder_rejects_a_different_lane_count() {
         let folder = tempfile::tempdir().expect("made");
-        let with = |lanes| plan(folder.path(), &Options { lanes, ..test_options(1) });
-        assert!(with(Some(3)).is_ok() && with(None).is_ok());
-        assert!(with(Some(1)).is_err_and(|error| error.text.contains("was made for --lanes 3")));
+        let plan_with = |lanes| plan_nodes(folder.path(), &Options { lanes, ..test_options(1) });
+        assert!(plan_with(Some(3)).is_ok() && plan_with(None).is_ok());
+        assert!(
+            plan_with(Some(1)).is_err_and(|error| error.text.contains("was made for --lanes 3"))
+        );
     }
 
     #[test]
@@ -286,8 +291,8 @@ mod tests {
     #[test]
     fn reused_folder_rejects_a_different_core_count() {
         let folder = tempfile::tempdir().expect("made");
-        plan(folder.path(), &test_options(1)).expect("planned");
-        let error = plan(folder.path(), &test_options(2)).err().expect("refused");
+        plan_nodes(folder.path(), &test_options(1)).expect("planned");
+        let error = plan_nodes(folder.path(), &test_options(2)).err().expect("refused");
         assert!(error.text.contains("was made for --smp 1"), "{}", error.text);
     }
 }

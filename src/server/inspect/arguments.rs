@@ -13,7 +13,7 @@ pub(crate) fn command() -> Command {
         .value_parser(clap::value_parser!(GroupId));
     let entries =
         bool_flag(ENTRIES_ARG, "List what each batch holds: entries, hard states, restarts");
-    let of_cores = |name, about| subcommand(name, about).arg(core.clone()).arg(group.clone());
+    let per_core = |name, about| subcommand(name, about).arg(core.clone()).arg(group.clone());
     parent_command("inspect", "Show and verify the data directory of a stopped node")
         .after_help(INSPECT_HELP)
         .subcommands([
@@ -21,10 +21,10 @@ pub(crate) fn command() -> Command {
             backup::inspect_command().arg(output_flag()),
             backup::list_command().arg(output_flag()),
             subcommand("map", "Show the node's shard map: nodes, groups, slots"),
-            of_cores("log", "Show log segments, batches, and each group's entries in them")
+            per_core("log", "Show log segments, batches, and each group's entries in them")
                 .arg(entries),
-            of_cores("snapshot", "Show each snapshot's group, log position and contents"),
-            of_cores(
+            per_core("snapshot", "Show each snapshot's group, log position and contents"),
+            per_core(
                 "sessions",
                 "Show the sessions in each group's newest snapshot, and the requests logged after \
              it",

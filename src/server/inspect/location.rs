@@ -21,9 +21,9 @@ pub(super) struct Filter {
     pub(super) show_entries: bool,
 }
 
-/// A data directory, or one file.
+/// The path to inspect: a data directory, or a single file.
 #[derive(Debug)]
-pub(super) struct Location {
+pub(super) struct InspectPath {
     path: PathBuf,
     is_file: bool,
 }
@@ -45,7 +45,7 @@ impl Filter {
     }
 }
 
-impl Location {
+impl InspectPath {
     /// Opens the file or directory at `path`.
     ///
     /// # Errors
@@ -116,8 +116,8 @@ impl CoreDirectory {
         for (name, path) in list_directory(path)? {
             if let Some(segment) = parse_segment_name(&name) {
                 segments.insert(segment, path);
-            } else if let Some(of) = parse_snapshot_name(&name) {
-                snapshots.insert(of, path);
+            } else if let Some(snapshot) = parse_snapshot_name(&name) {
+                snapshots.insert(snapshot, path);
             }
         }
         Ok(Self { name, path: path.into(), core, segments, snapshots })
@@ -147,8 +147,8 @@ fn list_directory(directory: &Path) -> Result<Vec<(String, PathBuf)>, Failure> {
 fn parse_lock_holder(line: &str, inode: u64) -> Option<String> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [_, "FLOCK", _, "WRITE", process, file, ..] = fields.as_slice() else { return None };
-    let held: u64 = file.rsplit(':').next()?.parse().ok()?;
-    (held == inode).then(|| (*process).to_owned())
+    let locked_inode: u64 = file.rsplit(':').next()?.parse().ok()?;
+    (locked_inode == inode).then(|| (*process).to_owned())
 }
 
 pub(super) fn read_error(path: &Path) -> impl Fn(std::io::Error) -> Failure {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Filter, Location, file_name, read_error, read_file};
+use super::location::{CoreDirectory, Filter, InspectPath, file_name, read_error, read_file};
 use super::report::{Report, Section, Table};
 use crate::base::{GroupId, Index};
 use crate::io::{parse_segment_name, read_end_mark};
@@ -24,7 +24,7 @@ pub(super) struct CoreLog {
 }
 
 /// Builds the report for the logs of all selected cores, or for one segment file.
-pub(super) fn build_report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
         let segment = parse_segment_name(&file_name(path)).unwrap_or_default();
         let mut view = LogView::default();
@@ -278,8 +278,8 @@ fn data_loss_kind(number: u8) -> String {
 
 /// Returns a record's log index, or `None` for a data-loss marker that is repeated at the start of a segment.
 fn record_log_index(record: &RecordView) -> Option<u64> {
-    let standing = record.data_loss_kind.is_some() && record.index == Index(u64::MAX);
-    (!standing).then_some(record.index.0)
+    let is_repeated = record.data_loss_kind.is_some() && record.index == Index(u64::MAX);
+    (!is_repeated).then_some(record.index.0)
 }
 
 /// Reports a bad payload as damage if the batch was durable, or else as an unfinished write.
@@ -290,10 +290,10 @@ fn report_bad_payload(part: &mut Section, view: &LogView, segment: SegmentId, ba
     let entries = batch.records.iter().filter(|record| record.entry_kind.is_some());
     let entries = entries.map(named).collect::<Vec<_>>().join(", ");
     let BatchNumber(number) = batch.number;
-    let place = format!("{segment}, offset {}: batch {number}", batch.offset);
+    let location = format!("{segment}, offset {}: batch {number}", batch.offset);
     if batch.number <= view.durable_upto() {
-        part.add_damage(&format!("{place} was durable and its payload is bad: {entries}"));
+        part.add_damage(&format!("{location} was durable and its payload is bad: {entries}"));
     } else {
-        part.add_note(&format!("{place} was never finished nor acknowledged: {entries}"));
+        part.add_note(&format!("{location} was never finished nor acknowledged: {entries}"));
     }
 }

@@ -3,13 +3,13 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{Location, file_name, read_file};
+use super::location::{InspectPath, file_name, read_file};
 use super::report::{Report, Section, Table};
 use crate::io::StoredMap;
 use crate::placement::{GroupInfo, NodeInfo};
 use crate::wal::MapFile;
 
-pub(super) fn build_report(location: &Location) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
     let path = location.map_path();
     if !path.exists() {
         return Err(Failure::usage(format!(

@@ -27,7 +27,7 @@ use clap::ArgMatches;
 
 pub(super) use self::arguments::command;
 use self::arguments::{CORE_ARG, ENTRIES_ARG, GROUP_ARG, PATH_ARG};
-use self::location::{Filter, Location};
+use self::location::{Filter, InspectPath};
 use self::report::Report;
 use crate::base::GroupId;
 use sunstar_cli::failure::Failure;
@@ -36,10 +36,10 @@ use sunstar_cli::is_json;
 pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let path = matches.get_one::<String>(PATH_ARG).expect("required");
     let flag = |name| matches.try_get_one::<bool>(name).ok().flatten() == Some(&true);
-    let one = |name| matches.try_get_one::<u16>(name).ok().flatten().copied();
+    let number_arg = |name| matches.try_get_one::<u16>(name).ok().flatten().copied();
     let group = matches.try_get_one::<GroupId>(GROUP_ARG).ok().flatten().copied();
-    let wanted = Filter { core: one(CORE_ARG), group, show_entries: flag(ENTRIES_ARG) };
-    let location = Location::open(Path::new(path))?;
+    let wanted = Filter { core: number_arg(CORE_ARG), group, show_entries: flag(ENTRIES_ARG) };
+    let location = InspectPath::open(Path::new(path))?;
     if let Some(process) = location.lock_holder() {
         eprintln!(
             "sunstar: warning: process {process} works in `{path}`: what it is writing just now \
@@ -53,7 +53,7 @@ pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
     Ok(if report.is_intact() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn build_report(name: &str, location: &Location, wanted: &Filter) -> Result<Report, Failure> {
+fn build_report(name: &str, location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
     match name {
         "superblock" => superblock::build_report(location),
         "map" => map::build_report(location),

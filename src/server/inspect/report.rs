@@ -45,12 +45,12 @@ impl Report {
     pub(super) fn to_text(&self) -> String {
         let parts: Vec<String> = self.sections.iter().map(Section::text).collect();
         let damage: usize = self.sections.iter().map(|part| part.damage.len()).sum();
-        let verdict = match damage {
+        let summary = match damage {
             0 => "sound".to_owned(),
             1 => "DAMAGED in one place".to_owned(),
-            places => format!("DAMAGED in {places} places"),
+            count => format!("DAMAGED in {count} places"),
         };
-        format!("{}\n{verdict}\n", parts.join("\n"))
+        format!("{}\n{summary}\n", parts.join("\n"))
     }
 }
 
@@ -67,13 +67,13 @@ impl Section {
         self.tables.push(table);
     }
 
-    pub(super) fn add_damage(&mut self, what: &impl ToString) {
-        self.damage.push(what.to_string());
+    pub(super) fn add_damage(&mut self, message: &impl ToString) {
+        self.damage.push(message.to_string());
     }
 
     /// Records a harmless anomaly.
-    pub(super) fn add_note(&mut self, what: &impl ToString) {
-        self.notes.push(what.to_string());
+    pub(super) fn add_note(&mut self, message: &impl ToString) {
+        self.notes.push(message.to_string());
     }
 
     fn json(&self) -> Value {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Filter, Location, read_file};
+use super::location::{CoreDirectory, Filter, InspectPath, read_file};
 use super::log::CoreLog;
 use super::report::{Report, Section, Table};
 use super::snapshot::{DecodedSnapshot, add_log_position, decode_snapshot};
@@ -18,7 +18,7 @@ use crate::wal::{RecoveredGroup, Superblock};
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};
 
-pub(super) fn build_report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
         let path = path.display();
         return Err(Failure::usage(format!(
@@ -98,9 +98,9 @@ struct RequestCounts {
 }
 
 fn add_request_counts(part: &mut Section, logged: &RecoveredGroup, covered: Index) {
-    let mut asked = RequestCounts::default();
+    let mut counts = RequestCounts::default();
     for entry in logged.entries.iter().filter(|entry| entry.index > covered) {
-        asked.log_entries += 1;
+        counts.log_entries += 1;
         // Parse only client frames in command entries. Other entries add only to the entry count.
         let payload = AlignedBuf::copy_of(&entry.payload);
         let asked_for = |frame: &Frame<'_>| {
@@ -108,20 +108,20 @@ fn add_request_counts(part: &mut Section, logged: &RecoveredGroup, covered: Inde
         };
         for frame in trusted_frames(&payload).filter(asked_for) {
             match parse_request(&frame) {
-                Ok(Request::OpenSession { .. }) => asked.sessions_opened += 1,
-                Ok(Request::CloseSession { .. }) => asked.sessions_closed += 1,
+                Ok(Request::OpenSession { .. }) => counts.sessions_opened += 1,
+                Ok(Request::CloseSession { .. }) => counts.sessions_closed += 1,
                 Ok(Request::Write(batch)) => {
-                    asked.commands += batch.len() as u64;
-                    asked.sessions.insert(batch.session);
+                    counts.commands += batch.len() as u64;
+                    counts.sessions.insert(batch.session);
                 }
                 Ok(_) => {}
                 Err(error) => part.add_damage(&format!("entry {}: {error}", entry.index)),
             }
         }
     }
-    part.add_field("log_entries_after", asked.log_entries);
-    part.add_field("log_opens", asked.sessions_opened);
-    part.add_field("log_closes", asked.sessions_closed);
-    part.add_field("log_commands", asked.commands);
-    part.add_field("log_sessions_used", asked.sessions.len());
+    part.add_field("log_entries_after", counts.log_entries);
+    part.add_field("log_opens", counts.sessions_opened);
+    part.add_field("log_closes", counts.sessions_closed);
+    part.add_field("log_commands", counts.commands);
+    part.add_field("log_sessions_used", counts.sessions.len());
 }

@@ -5,14 +5,14 @@ use std::path::Path;
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{Filter, Location, file_name, read_file};
+use super::location::{Filter, InspectPath, file_name, read_file};
 use super::report::{Report, Section};
 use crate::base::NodeId;
 use crate::kv::{Machine, RestoreError, Restorer};
 use crate::wal::{SnapshotHeader, read_snapshot};
 
 /// Builds the report for all selected snapshots, or for one snapshot file.
-pub(super) fn build_report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
         return Ok(Report { sections: vec![describe_snapshot(&file_name(path), path)?] });
     }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{Location, file_name, read_file};
+use super::location::{InspectPath, file_name, read_file};
 use super::report::{Report, Section, Table};
 use crate::wal::{BLOCK, SlotView, Superblock};
 
@@ -21,7 +21,7 @@ const COLUMNS: &[&str] = &[
     "layout",
 ];
 
-pub(super) fn build_report(location: &Location) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
     let path = location.superblock_path();
     let mut bytes = read_file(&path)?;
     let mut part = Section::new(file_name(&path));
@@ -31,8 +31,8 @@ pub(super) fn build_report(location: &Location) -> Result<Report, Failure> {
     }
     bytes.resize(2 * BLOCK, 0);
     let slots = [&bytes[..BLOCK], &bytes[BLOCK..]];
-    let verdict = Superblock::decode(slots);
-    let current = verdict.as_ref().ok().map(|(_, slot)| *slot);
+    let decoded = Superblock::decode(slots);
+    let current = decoded.as_ref().ok().map(|(_, slot)| *slot);
     let mut rows = Vec::new();
     for (slot, bytes) in (0..).zip(slots) {
         let view = Superblock::inspect_slot(bytes, slot);
@@ -42,7 +42,7 @@ pub(super) fn build_report(location: &Location) -> Result<Report, Failure> {
         rows.push(superblock_row(slot, &view, current == Some(slot)));
     }
     part.add_table(Table { name: "slots", columns: COLUMNS, rows });
-    if let Err(error) = verdict {
+    if let Err(error) = decoded {
         part.add_damage(&error);
     }
     Ok(Report { sections: vec![part] })

@@ -26,13 +26,13 @@ struct TestDataDir {
 
 impl TestDataDir {
     fn new() -> Self {
-        let made = Self { directory: tempfile::tempdir().expect("a directory") };
-        fs::create_dir(made.path("core-0")).expect("a new directory");
-        fs::write(made.path("superblock"), superblock()).expect("writes");
-        fs::write(made.path("core-0/segment-0.log"), sample_segment()).expect("writes");
-        fs::write(made.path("core-0/segment-1.log"), vec![0; SEGMENT_BYTES]).expect("writes");
-        fs::write(made.path("core-0/1-1.snap"), sample_snapshot()).expect("writes");
-        made
+        let data_dir = Self { directory: tempfile::tempdir().expect("a directory") };
+        fs::create_dir(data_dir.path("core-0")).expect("a new directory");
+        fs::write(data_dir.path("superblock"), superblock()).expect("writes");
+        fs::write(data_dir.path("core-0/segment-0.log"), sample_segment()).expect("writes");
+        fs::write(data_dir.path("core-0/segment-1.log"), vec![0; SEGMENT_BYTES]).expect("writes");
+        fs::write(data_dir.path("core-0/1-1.snap"), sample_snapshot()).expect("writes");
+        data_dir
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -40,7 +40,7 @@ impl TestDataDir {
     }
 
     fn inspect(&self, name: &str, wanted: &Filter) -> Report {
-        let location = Location::open(self.directory.path()).expect("it exists");
+        let location = InspectPath::open(self.directory.path()).expect("it exists");
         build_report(name, &location, wanted).expect("readable")
     }
 
@@ -113,8 +113,8 @@ fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     for segment in wanted {
         log.segment_ready(segment);
     }
-    for turn in turns {
-        turn(&mut log);
+    for stage in turns {
+        stage(&mut log);
         log.seal_batch(&mut writes).expect("a segment is ready");
         for write in writes.drain(..).filter(|write| write.segment == SegmentId(0)) {
             let at = usize::try_from(write.offset).expect("small");
@@ -131,8 +131,8 @@ fn sample_snapshot() -> Vec<u8> {
     let session = machine.open_session(0).expect("there is room");
     let mut batch = machine.begin_batch(session, Sequence(4)).expect("open");
     let operation = Operation::Put { key: b"key", value: b"value" };
-    let place = At { index: Index(1), position: 0 };
-    batch.apply(place, Some(Command { sequence: Sequence(4), operation }));
+    let position = At { index: Index(1), position: 0 };
+    batch.apply(position, Some(Command { sequence: Sequence(4), operation }));
     let (index, term, timestamp) = machine.applied();
     let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
     let header = SnapshotHeader {
@@ -156,7 +156,7 @@ fn sample_snapshot() -> Vec<u8> {
 
 #[test]
 fn report_shows_both_superblock_copies() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     expect![[r#"
         superblock
           bytes  8192
@@ -166,8 +166,8 @@ fn report_shows_both_superblock_copies() {
           1     whole  yes      2         00000000000000c1  n2    0000000000000033  1      3       32768          0
 
         sound
-    "#]].assert_eq(&made.report_text("superblock"));
-    made.flip_bit("superblock", BLOCK + 20);
+    "#]].assert_eq(&data_dir.report_text("superblock"));
+    data_dir.flip_bit("superblock", BLOCK + 20);
     expect![[r#"
         superblock
           bytes  8192
@@ -178,12 +178,12 @@ fn report_shows_both_superblock_copies() {
           DAMAGE: slot 1 cannot be read: damaged
 
         DAMAGED in one place
-    "#]].assert_eq(&made.report_text("superblock"));
+    "#]].assert_eq(&data_dir.report_text("superblock"));
 }
 
 #[test]
 fn a_log_is_shown_batch_by_batch() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     expect![[r#"
         core-0: the log
           segments      2
@@ -224,15 +224,15 @@ fn a_log_is_shown_batch_by_batch() {
 
         sound
     "#]]
-    .assert_eq(&made.report_text("log"));
+    .assert_eq(&data_dir.report_text("log"));
 }
 
 #[test]
 fn log_damage_report_names_the_affected_entries() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     let payload = 3 * BLOCK + 64 + 40;
-    made.flip_bit("core-0/segment-0.log", payload);
-    let report = made.inspect("log", &Filter::default());
+    data_dir.flip_bit("core-0/segment-0.log", payload);
+    let report = data_dir.inspect("log", &Filter::default());
     assert!(!report.is_intact());
     expect![[r#"
         core-0: the log
@@ -274,7 +274,7 @@ fn log_damage_report_names_the_affected_entries() {
 
 #[test]
 fn copy_and_data_loss_records_are_labeled() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     let doubt = |kind| LossRecord { kind, resume_after: Index(2) };
     let log = build_segment(&[
         &|log| (1..=2).for_each(|index| log.stage_entry(G1, sample_entry(index))),
@@ -283,8 +283,8 @@ fn copy_and_data_loss_records_are_labeled() {
         &|log| log.stage_copy(G1, sample_entry(1)),
         &|log| log.stage_loss_repaired(G1),
     ]);
-    fs::write(made.path("core-0/segment-0.log"), log).expect("writes");
-    let report = made.inspect("log", &Filter { show_entries: true, ..Filter::default() });
+    fs::write(data_dir.path("core-0/segment-0.log"), log).expect("writes");
+    let report = data_dir.inspect("log", &Filter { show_entries: true, ..Filter::default() });
     let text = report.to_text();
     let shown = |head: &str, lines: usize| -> String {
         let rows = text.lines().skip_while(|line| !line.contains(head)).take(lines);
@@ -315,7 +315,7 @@ fn copy_and_data_loss_records_are_labeled() {
 
 #[test]
 fn a_snapshot_and_its_sessions_are_shown() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     expect![[r#"
         core-0/1-1.snap
           bytes            320
@@ -343,7 +343,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
 
         sound
     "#]]
-    .assert_eq(&made.report_text("snapshot"));
+    .assert_eq(&data_dir.report_text("snapshot"));
     expect![[r#"
         core-0: sessions of g1
           group              g1
@@ -361,19 +361,19 @@ fn a_snapshot_and_its_sessions_are_shown() {
 
         sound
     "#]]
-    .assert_eq(&made.report_text("sessions"));
+    .assert_eq(&data_dir.report_text("sessions"));
 }
 
 #[test]
 fn json_has_the_same_fields_as_text() {
-    let made = TestDataDir::new();
-    let report = made.inspect("snapshot", &Filter::default());
+    let data_dir = TestDataDir::new();
+    let report = data_dir.inspect("snapshot", &Filter::default());
     let json: serde_json::Value = serde_json::from_str(&report.to_json("DIR")).expect("JSON");
     assert_eq!((&json["path"], &json["sound"]), (&"DIR".into(), &true.into()));
     let part = &json["parts"][0];
     assert_eq!(part["group"], "g1");
     assert_eq!((&part["index"], &part["keys"]), (&1.into(), &1.into()));
-    let log = made.inspect("log", &Filter { show_entries: true, ..Filter::default() });
+    let log = data_dir.inspect("log", &Filter { show_entries: true, ..Filter::default() });
     let log: serde_json::Value = serde_json::from_str(&log.to_json("DIR")).expect("JSON");
     assert_eq!(log["parts"][0]["groups"][0]["last"], 3);
     assert_eq!(log["parts"][1]["batches"][1]["payload"], "ok");
@@ -382,26 +382,26 @@ fn json_has_the_same_fields_as_text() {
 
 #[test]
 fn filters_restrict_the_report() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     let nothing =
-        made.inspect("snapshot", &Filter { group: Some(GroupId(2)), ..Filter::default() });
+        data_dir.inspect("snapshot", &Filter { group: Some(GroupId(2)), ..Filter::default() });
     assert!(nothing.sections.is_empty());
-    let location = Location::open(made.directory.path()).expect("it exists");
-    let elsewhere = build_report("log", &location, &Filter { core: Some(7), ..Filter::default() });
-    let refused = elsewhere.expect_err("no such core");
+    let location = InspectPath::open(data_dir.directory.path()).expect("it exists");
+    let other_core = build_report("log", &location, &Filter { core: Some(7), ..Filter::default() });
+    let refused = other_core.expect_err("no such core");
     assert!(refused.code == 2 && refused.text.contains("core 7"), "{refused:?}");
-    assert!(Location::open(&made.path("nowhere")).is_err());
+    assert!(InspectPath::open(&data_dir.path("nowhere")).is_err());
 }
 
 #[test]
 fn a_single_file_can_be_inspected() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     for (name, file) in [
         ("superblock", "superblock"),
         ("log", "core-0/segment-0.log"),
         ("snapshot", "core-0/1-1.snap"),
     ] {
-        let location = Location::open(&made.path(file)).expect("it exists");
+        let location = InspectPath::open(&data_dir.path(file)).expect("it exists");
         let report = build_report(name, &location, &Filter::default()).expect("readable");
         assert!(report.is_intact() && !report.sections.is_empty(), "{name}: {}", report.to_text());
     }
@@ -410,9 +410,9 @@ fn a_single_file_can_be_inspected() {
 /// Corruption must be detected in the superblock, in a snapshot, and in the durable part of the log.
 #[test]
 fn a_flipped_byte_anywhere_is_found() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     let all = |name: &str| -> Vec<usize> {
-        (0..fs::read(made.path(name)).expect("it exists").len()).collect()
+        (0..fs::read(data_dir.path(name)).expect("it exists").len()).collect()
     };
     let durable =
         [0..512, BLOCK..BLOCK + 64, 2 * BLOCK..2 * BLOCK + 144, 3 * BLOCK..3 * BLOCK + 110];
@@ -423,18 +423,18 @@ fn a_flipped_byte_anywhere_is_found() {
     ];
     for (name, file, positions) in cases {
         for position in positions.into_iter().step_by(7) {
-            made.flip_bit(file, position);
-            let sound = made.inspect(name, &Filter::default()).is_intact();
-            assert!(!sound, "{file}: byte {position}");
-            made.flip_bit(file, position);
+            data_dir.flip_bit(file, position);
+            let is_intact = data_dir.inspect(name, &Filter::default()).is_intact();
+            assert!(!is_intact, "{file}: byte {position}");
+            data_dir.flip_bit(file, position);
         }
-        assert!(made.inspect(name, &Filter::default()).is_intact(), "{file}");
+        assert!(data_dir.inspect(name, &Filter::default()).is_intact(), "{file}");
     }
 }
 
 #[test]
 fn the_map_is_shown_and_damage_to_it_is_named() {
-    let made = TestDataDir::new();
+    let data_dir = TestDataDir::new();
     let node = |id: u64| NodeInfo {
         id: NodeId(id),
         client_address: format!("host{id}:1"),
@@ -442,17 +442,17 @@ fn the_map_is_shown_and_damage_to_it_is_named() {
     };
     let map = ShardMap::initial(vec![node(1), node(2)], 3).expect("two nodes");
     let kept = StoredMap { cluster: ClusterId(0xC1), map };
-    fs::write(made.path("map"), kept.encode()).expect("writes");
-    let text = made.report_text("map");
+    fs::write(data_dir.path("map"), kept.encode()).expect("writes");
+    let text = data_dir.report_text("map");
     for part in ["cluster", "00000000000000c1", "epoch", "host2:1", "g3", "5461", "16383", "sound"]
     {
         assert!(text.contains(part), "{part} in\n{text}");
     }
-    made.flip_bit("map", 60);
-    let report = made.inspect("map", &Filter::default());
+    data_dir.flip_bit("map", 60);
+    let report = data_dir.inspect("map", &Filter::default());
     assert!(!report.is_intact() && report.to_text().contains("checksum"), "{}", report.to_text());
-    fs::remove_file(made.path("map")).expect("it was there");
-    let location = Location::open(made.directory.path()).expect("it exists");
+    fs::remove_file(data_dir.path("map")).expect("it was there");
+    let location = InspectPath::open(data_dir.directory.path()).expect("it exists");
     let failure = build_report("map", &location, &Filter::default()).expect_err("it has none");
     assert!(format!("{failure:?}").contains("for the first time"), "{failure:?}");
 }

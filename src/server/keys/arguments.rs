@@ -27,21 +27,21 @@ Exit codes: 0 done; 1 rejected, so nothing has changed; 2 invalid arguments; 3 n
 the outcome of a write is unknown; 4 get or delete found no such key.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verb {
+pub(super) enum KeyCommand {
     Put,
     Append,
     Get,
     Delete,
 }
 
-const VERBS: [(Verb, &str, &str); 4] = [
-    (Verb::Put, "put", "Set a key to a value"),
-    (Verb::Append, "append", "Add to the end of a key's value, and print its new length"),
-    (Verb::Get, "get", "Print a key's value; into a pipe or file its exact bytes"),
-    (Verb::Delete, "delete", "Remove a key"),
+const VERBS: [(KeyCommand, &str, &str); 4] = [
+    (KeyCommand::Put, "put", "Set a key to a value"),
+    (KeyCommand::Append, "append", "Add to the end of a key's value, and print its new length"),
+    (KeyCommand::Get, "get", "Print a key's value; into a pipe or file its exact bytes"),
+    (KeyCommand::Delete, "delete", "Remove a key"),
 ];
 
-impl Verb {
+impl KeyCommand {
     const fn takes_value(self) -> bool {
         matches!(self, Self::Put | Self::Append)
     }
@@ -50,7 +50,7 @@ impl Verb {
 /// A parsed single-key command whose key and value are within the size limits.
 #[derive(Debug)]
 pub(super) struct Request {
-    pub(super) verb: Verb,
+    pub(super) verb: KeyCommand,
     pub(super) key: Vec<u8>,
     /// The value to write. Empty for `get` and `delete`.
     pub(super) value: Vec<u8>,
@@ -68,9 +68,9 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
             .value_name("VALUE")
             .help("The value. If it is absent or -, all of standard input; after --, a - is the value itself");
         let name_in_redis = match verb {
-            Verb::Put => Some("set"),
-            Verb::Delete => Some("del"),
-            Verb::Append | Verb::Get => None,
+            KeyCommand::Put => Some("set"),
+            KeyCommand::Delete => Some("del"),
+            KeyCommand::Append | KeyCommand::Get => None,
         };
         Command::new(name)
             .aliases(name_in_redis)
@@ -116,13 +116,13 @@ impl Request {
     /// If the key or the value is too long or cannot be read.
     pub(super) fn from_args(name: &str, matches: &ArgMatches) -> Result<Self, String> {
         let (verb, ..) = VERBS.into_iter().find(|it| it.1 == name).expect("one of `commands`");
-        let typed = |id| matches.get_one::<OsString>(id).map(|text| text.as_bytes());
-        let key = typed(KEY_ARG).expect("it is required");
+        let arg_bytes = |id| matches.get_one::<OsString>(id).map(|text| text.as_bytes());
+        let key = arg_bytes(KEY_ARG).expect("it is required");
         let key = if matches.get_flag("hex-key") { from_hex(key)? } else { key.to_vec() };
         if key.len() > LONG_KEY_MAX {
             return Err(CommandError::KeyTooLong(key.len()).to_string());
         }
-        let value = match verb.takes_value().then(|| typed("value")) {
+        let value = match verb.takes_value().then(|| arg_bytes("value")) {
             None => Vec::new(),
             // After `--`, a `-` is a literal value, so that scripts can pass arbitrary data.
             Some(Some(value)) if value != b"-" || std::env::args_os().any(|word| word == "--") => {

@@ -14,12 +14,12 @@ use std::time::Duration;
 use clap::ArgMatches;
 
 pub(super) use self::arguments::commands;
-use self::arguments::{Request, Verb};
+use self::arguments::{KeyCommand, Request};
 use self::outcome::Outcome;
 use crate::client::blocking::{Client, ConnectError};
 use crate::client::{ClientError, Options};
 use sunstar_cli::{is_json, ports};
-use sunstar_remote::asking::now;
+use sunstar_remote::admin_request::now;
 use sunstar_remote::client_port;
 use sunstar_remote::connection::security;
 
@@ -99,10 +99,10 @@ fn execute_request(
     Request { verb, key, value, .. }: &Request,
 ) -> Result<Outcome, ClientError> {
     Ok(match verb {
-        Verb::Put => client.put(key, value).map(|_| Outcome::Done)?,
-        Verb::Append => Outcome::Length(client.append(key, value)?.value),
-        Verb::Get => client.get(key)?.value.map_or(Outcome::NotFound, Outcome::Value),
-        Verb::Delete if client.delete(key)?.value => Outcome::Done,
-        Verb::Delete => Outcome::NotFound,
+        KeyCommand::Put => client.put(key, value).map(|_| Outcome::Done)?,
+        KeyCommand::Append => Outcome::Length(client.append(key, value)?.value),
+        KeyCommand::Get => client.get(key)?.value.map_or(Outcome::NotFound, Outcome::Value),
+        KeyCommand::Delete if client.delete(key)?.value => Outcome::Done,
+        KeyCommand::Delete => Outcome::NotFound,
     })
 }

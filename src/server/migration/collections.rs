@@ -19,15 +19,15 @@ pub(super) fn to_commands<'a>(
     expiry_ms: Option<i64>,
 ) -> Commands<'a> {
     // Clamp the expiry to 1, because 0 means no expiry.
-    let date = expiry_ms.map_or(0, |date| date.max(1)).to_string();
+    let expiry = expiry_ms.map_or(0, |expiry| expiry.max(1)).to_string();
     if (1..=COMMAND_SPLIT_BYTES).contains(&value.size()) {
         let payload = payload::dump_collection(value);
         let restore =
-            call_of([&b"RESTORE"[..], key, date.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
+            call_of([&b"RESTORE"[..], key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
         return Box::new(iter::once(restore));
     }
     // Set the expiry last. If the key expired midway, the remaining elements would never expire.
-    let expire = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, date.as_bytes()]));
+    let expire = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, expiry.as_bytes()]));
     Box::new(iter::once(call_of([b"DEL", key])).chain(insert_commands(key, value)).chain(expire))
 }
 
@@ -67,10 +67,12 @@ fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> Commands<'a
 fn field_commands<'a>(key: &'a [u8], hash: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
     hash.elements().zip(hash.deadlines()).map(move |([name, value], deadline)| {
         // This is the latest expiry that `HSETEX` accepts.
-        let date = deadline.min((1 << 46) - 1).to_string();
+        let expiry = deadline.min((1 << 46) - 1).to_string();
         match deadline {
             0 => call_of([b"HSET", key, name, value]),
-            _ => call_of([b"HSETEX", key, b"PXAT", date.as_bytes(), b"FIELDS", b"1", name, value]),
+            _ => {
+                call_of([b"HSETEX", key, b"PXAT", expiry.as_bytes(), b"FIELDS", b"1", name, value])
+            }
         }
     })
 }

@@ -12,7 +12,7 @@ use super::options::Options;
 use super::skipped::{Reason, Skip, SkipLog, SkipOrigin};
 use super::target::Target;
 
-/// The libraries of one file or server: their code, by name.
+/// The code of each Redis function library in one source file or server, by library name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Libraries(BTreeMap<Vec<u8>, Vec<u8>>);
 

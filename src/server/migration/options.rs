@@ -10,9 +10,9 @@ use sunstar_cli as cli;
 
 /// The Redis databases to import: a single one, or all supported ones if `None`. Their numbers are preserved.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Databases(pub(super) Option<u8>);
+pub(super) struct DatabaseFilter(pub(super) Option<u8>);
 
-impl Databases {
+impl DatabaseFilter {
     pub(super) fn all(self) -> impl Iterator<Item = u8> {
         self.0.map_or(0..DATABASES, |only| only..only + 1)
     }

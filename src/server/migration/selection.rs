@@ -3,12 +3,12 @@
 use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Collection, Item, Record, TypeName, Value};
 
-use super::options::Databases;
+use super::options::DatabaseFilter;
 use super::skipped::{Reason, Skip};
-use super::target::{KeyContent, KeyWrite, Limits};
+use super::target::{KeyContent, KeyWrite, TargetLimits};
 
 /// The decision on one item of the source: write a key, load a library, or skip the item.
-pub(super) enum Action {
+pub(super) enum ImportAction {
     Write(KeyWrite),
     /// The code of a library of functions.
     Library(Vec<u8>),
@@ -18,12 +18,12 @@ pub(super) enum Action {
 /// The import filter: the databases that the user selected, and the target's limits.
 #[derive(Clone, Copy)]
 pub(super) struct ImportFilter {
-    pub(super) databases: Databases,
-    pub(super) limits: Limits,
+    pub(super) databases: DatabaseFilter,
+    pub(super) limits: TargetLimits,
 }
 
 impl ImportFilter {
-    pub(super) fn select_item(self, item: Item) -> Result<Action, Failure> {
+    pub(super) fn select_item(self, item: Item) -> Result<ImportAction, Failure> {
         let (reason, name) = match item {
             Item::Key(Record { key: None, .. }) => {
                 (Reason::KeyTooLong(self.limits.key_max), b"(too long to show)".to_vec())
@@ -31,11 +31,11 @@ impl ImportFilter {
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
                 if let Some(database) = self.databases.find(database) {
                     let write = self.select_key(database, key, value, expiry_ms);
-                    return Ok(write.map_or_else(Action::Skip, Action::Write));
+                    return Ok(write.map_or_else(ImportAction::Skip, ImportAction::Write));
                 }
                 (Reason::OtherDatabase(database), key)
             }
-            Item::Library(code) => return Ok(Action::Library(code)),
+            Item::Library(code) => return Ok(ImportAction::Library(code)),
             Item::SkippedLibrary(name) => (Reason::UnreadableLibrary, name),
             Item::ModuleData(kind) => (Reason::ModuleData, kind.0.into_bytes()),
             Item::SlotImport => {
@@ -45,7 +45,7 @@ impl ImportFilter {
                 ));
             }
         };
-        Ok(Action::Skip(Skip { reason, name }))
+        Ok(ImportAction::Skip(Skip { reason, name }))
     }
 
     /// Decides whether to import or skip a key of a selected database.
@@ -57,7 +57,7 @@ impl ImportFilter {
         expiry_ms: Option<i64>,
     ) -> Result<KeyWrite, Skip> {
         let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
-        let Limits { value_max, supports_collections, cluster_version, .. } = self.limits;
+        let TargetLimits { value_max, supports_collections, cluster_version, .. } = self.limits;
         let unsupported = |name: &str| Reason::UnsupportedType(TypeName(name.to_owned()));
         let fits = |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_max);
         let reason = match (self.key_skip_reason(&key), value) {
@@ -96,7 +96,7 @@ impl ImportFilter {
     /// Returns why the target cannot store a key with this name, or `None` if it can.
     pub(super) const fn key_skip_reason(self, key: &[u8]) -> Option<Reason> {
         match key.len() {
-            0 if !self.limits.has_empty_key => Some(Reason::EmptyKey),
+            0 if !self.limits.allows_empty_key => Some(Reason::EmptyKey),
             length if length > self.limits.key_max => Some(Reason::KeyTooLong(self.limits.key_max)),
             _ => None,
         }

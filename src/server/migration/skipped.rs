@@ -185,7 +185,7 @@ pub(super) fn describe_rdb_error(
     let key = reader.failed_key().map(|it| quote_key(&it[..it.len().min(EXAMPLE_BYTES_MAX)]));
     let cause = key.map_or_else(|| error.to_string(), |key| format!("at the key {key}, {error}"));
     let version = reader
-        .newer_version()
+        .unknown_version()
         .filter(|_| matches!(error, Error::UnknownType(_) | Error::Invalid(_)));
     let remedy = |version| {
         format!("it has RDB version {version}, so import from the running Redis with --scan")

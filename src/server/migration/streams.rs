@@ -26,25 +26,25 @@ pub(super) fn fill_commands<'a>(
     let (state, length) = (stream.stream_state(), stream_entries(stream).len() as u64);
     let last = stream.elements().next().map_or(StreamId::ZERO, |it| StreamId::from_bytes(it[1]));
     let first = stream_entries(stream).next().map_or(StreamId::MAX, |it| it.0);
-    let stand_ins = placeholder_ids(stream);
+    let placeholders = placeholder_ids(stream);
     // Remove leading placeholder entries by `XTRIM`, because `XDEL` leaves stream state that `XSETID` cannot reset.
-    let mut ending: Vec<_> =
-        stand_ins.range(first..).map(|id| command("XDEL", &id.to_string())).collect();
+    let mut cleanup: Vec<_> =
+        placeholders.range(first..).map(|id| command("XDEL", &id.to_string())).collect();
     let (added, deleted) = (state.removed_count.saturating_add(length), state.max_deleted_id);
-    ending.push(command("XTRIM", &format!("MAXLEN {length}")));
-    ending.push(command("XSETID", &format!("{last} ENTRIESADDED {added} MAXDELETEDID {deleted}")));
-    let (mut real, mut stand_ins) =
-        (stream_entries(stream).peekable(), stand_ins.into_iter().peekable());
+    cleanup.push(command("XTRIM", &format!("MAXLEN {length}")));
+    cleanup.push(command("XSETID", &format!("{last} ENTRIESADDED {added} MAXDELETEDID {deleted}")));
+    let (mut real, mut placeholders) =
+        (stream_entries(stream).peekable(), placeholders.into_iter().peekable());
     let additions = iter::from_fn(move || {
-        match stand_ins.next_if(|&id| real.peek().is_none_or(|it| id < it.0)) {
+        match placeholders.next_if(|&id| real.peek().is_none_or(|it| id < it.0)) {
             Some(id) => Some(command("XADD", &format!("{id} stand in"))),
             None => {
                 real.next().map(|(id, fields)| [&command("XADD", &id.to_string()), fields].concat())
             }
         }
     });
-    let claims = state.groups.iter().flat_map(move |group| claim_commands(key, group));
-    additions.chain(claims).chain(ending)
+    let claims = state.groups.iter().flat_map(move |group| xclaim_commands(key, group));
+    additions.chain(claims).chain(cleanup)
 }
 
 fn stream_entries(stream: &Collection) -> impl ExactSizeIterator<Item = (StreamId, &[u8])> {
@@ -75,7 +75,7 @@ pub(super) fn create_empty(key: &[u8], state: &StreamState) -> Vec<u8> {
     call_of([&b"RESTORE"[..], key, b"0", &payload::dump_collection(&stream)])
 }
 
-fn claim_commands<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = Vec<u8>> {
+fn xclaim_commands<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = Vec<u8>> {
     let runs = group.pending.chunk_by(|one, next| *one == PendingEntry { id: one.id, ..*next });
     let owned = runs.flat_map(|run| run.chunks(IDS_PER_COMMAND)).filter_map(move |run| {
         let PendingEntry { owner, delivered_ms, deliveries, .. } = run[0];

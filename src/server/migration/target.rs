@@ -16,7 +16,7 @@ use sunstar_rdb::Collection;
 use sunstar_remote::{connection, version};
 
 use super::collections::{self, Commands};
-use super::options::{Databases, Options};
+use super::options::{DatabaseFilter, Options};
 use super::skipped::quote_key;
 
 pub(super) struct KeyWrite {
@@ -34,26 +34,26 @@ pub(super) enum KeyContent {
 
 /// The data types and the key and value sizes that the target's cluster version supports.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct TargetLimits {
     /// Whether collections and databases other than 0 are supported.
     pub(super) supports_collections: bool,
-    pub(super) has_empty_key: bool,
+    pub(super) allows_empty_key: bool,
     pub(super) cluster_version: ClusterVersion,
     pub(super) key_max: usize,
     pub(super) value_max: usize,
 }
 
-impl Limits {
+impl TargetLimits {
     pub(super) const NEWEST: Self = Self {
         supports_collections: true,
-        has_empty_key: true,
+        allows_empty_key: true,
         cluster_version: ClusterVersion::NEWEST,
         key_max: LONG_KEY_MAX,
         value_max: LONG_VALUE_MAX,
     };
     const BEFORE_VERSION_4: Self = Self {
         supports_collections: true,
-        has_empty_key: false,
+        allows_empty_key: false,
         cluster_version: ClusterVersion::THIRD,
         key_max: KEY_MAX,
         value_max: VALUE_MAX,
@@ -92,15 +92,15 @@ impl Target {
     }
 
     /// Queries the target's limits. If the user lacks permission for that, an oversized write fails later instead.
-    pub(super) fn limits(&mut self) -> Result<Limits, Failure> {
-        let Some(client) = &mut self.client else { return Ok(Limits::NEWEST) };
+    pub(super) fn limits(&mut self) -> Result<TargetLimits, Failure> {
+        let Some(client) = &mut self.client else { return Ok(TargetLimits::NEWEST) };
         Ok(match version::probe_data_types(client)? {
             cluster_version if cluster_version.rules().has_long_values() => {
-                Limits { cluster_version, ..Limits::NEWEST }
+                TargetLimits { cluster_version, ..TargetLimits::NEWEST }
             }
-            cluster_version => Limits {
+            cluster_version => TargetLimits {
                 supports_collections: cluster_version.rules().has_collections(),
-                ..Limits::BEFORE_VERSION_4
+                ..TargetLimits::BEFORE_VERSION_4
             },
         })
     }
@@ -110,8 +110,8 @@ impl Target {
     pub(super) fn check_permission(&mut self, mut write: KeyWrite) -> Result<(), Failure> {
         let Some(client) = &mut self.client else { return Ok(()) };
         // `SLOTHASH` is allowed only to a user with access to all commands and keys.
-        let ask = || client.query(b"k", &[b"SLOTHASH"]).is_err();
-        if !*self.is_user_restricted.get_or_insert_with(ask) {
+        let probe = || client.query(b"k", &[b"SLOTHASH"]).is_err();
+        if !*self.is_user_restricted.get_or_insert_with(probe) {
             return Ok(());
         }
         if let KeyContent::String(value) = &mut write.content {
@@ -128,13 +128,13 @@ impl Target {
     }
 
     pub(super) fn finish_acl_checks(&mut self) -> Result<(), Failure> {
-        let trials = std::mem::take(&mut self.pending_acl_checks);
+        let checks = std::mem::take(&mut self.pending_acl_checks);
         let Some(client) = &mut self.client else { return Ok(()) };
-        let tickets = trials
+        let tickets = checks
             .iter()
             .map(|(key, call)| client.submit(Command::Call { key, call, reads: true }));
         let tickets: Vec<_> = tickets.collect::<Result<_, _>>().map_err(Failure::general)?;
-        for ((key, _), ticket) in trials.iter().zip(tickets) {
+        for ((key, _), ticket) in checks.iter().zip(tickets) {
             // These writes were sent as reads, so all are rejected. `Malformed` means that a permission is missing.
             if let Err(ClientError::Rejected(Rejection::Malformed)) = client.wait(ticket) {
                 return Err(Failure::general(format!(
@@ -150,7 +150,7 @@ impl Target {
     pub(super) fn check_empty(
         &mut self,
         options: &Options,
-        databases: Databases,
+        databases: DatabaseFilter,
     ) -> Result<(), Failure> {
         for database in databases.all().filter(|_| !options.merge) {
             // Count keys even with `--flush`, so that a denied database is detected before another one is emptied.
@@ -193,7 +193,7 @@ impl Target {
         if is_full { self.flush() } else { Ok(()) }
     }
 
-    /// Returns once everything pushed so far is durable.
+    /// Submits the buffered writes, and waits until they are durable.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
@@ -227,7 +227,7 @@ impl Target {
     }
 
     /// Returns the number of keys in `databases`, or `None` if they cannot be counted.
-    pub(super) fn count_keys(&mut self, databases: Databases) -> Option<u64> {
+    pub(super) fn count_keys(&mut self, databases: DatabaseFilter) -> Option<u64> {
         databases.all().map(|it| self.count_keys_and_slots(it).ok().map(|it| it.0)).sum()
     }
 
@@ -332,14 +332,14 @@ impl KeyWrite {
     pub(super) fn commands(&self) -> Commands<'_> {
         let key = &self.key[..];
         Box::new(iter::once(match (&self.content, self.expiry_ms) {
-            (KeyContent::Collection(value), date) => {
-                return collections::to_commands(key, value, date);
+            (KeyContent::Collection(value), expiry) => {
+                return collections::to_commands(key, value, expiry);
             }
             (KeyContent::Deleted, _) => call_of([b"DEL", key]),
             (KeyContent::String(value), None) => call_of([b"SET", key, value]),
-            (KeyContent::String(value), Some(date)) => {
+            (KeyContent::String(value), Some(expiry)) => {
                 // `SET` rejects expiry times below 1, so use 1, which is also in the past.
-                call_of([b"SET", key, value, b"PXAT", Decimal::new(date.max(1)).as_slice()])
+                call_of([b"SET", key, value, b"PXAT", Decimal::new(expiry.max(1)).as_slice()])
             }
         }))
     }

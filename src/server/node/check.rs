@@ -10,7 +10,7 @@ use sunstar_cli::{bool_flag, is_json, output_flag, table, value_flag};
 
 use super::joining;
 use crate::base::Micros;
-use crate::io::{Finding, Grade, NodeConfig, check_machine};
+use crate::io::{CheckStatus, Finding, NodeConfig, check_machine};
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, cpu_list, sources};
@@ -44,11 +44,11 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
         Membership::Joining(joining) => joining::provisional_config(&config, joining, None)?,
     };
     let duration = Micros::from_millis(*matches.get_one("measure-ms").expect("it has a default"));
-    let (of_system, disk) = check_machine(&node, duration);
+    let (system_checks, disk) = check_machine(&node, duration);
     let mut findings = vec![check_cpus(&node, &machine), check_memory(&node, &machine)];
-    findings.extend(of_system);
+    findings.extend(system_checks);
 
-    let limit = if matches.get_flag("strict") { Grade::Warn } else { Grade::Fail };
+    let limit = if matches.get_flag("strict") { CheckStatus::Warn } else { CheckStatus::Fail };
     let passed = findings.iter().all(|finding| finding.grade < limit);
     if is_json(matches) {
         println!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
@@ -106,8 +106,8 @@ mod tests {
             let config = Config::from_layers(&layers, &machine).unwrap().settings.node;
             [check_cpus(&config, &machine).grade, check_memory(&config, &machine).grade]
         };
-        assert_eq!(grades(""), [Grade::Ok, Grade::Ok]);
-        assert_eq!(grades("reactor.smp = 3"), [Grade::Warn, Grade::Ok]);
-        assert_eq!(grades("reactor.memory = '3GiB'"), [Grade::Ok, Grade::Warn]);
+        assert_eq!(grades(""), [CheckStatus::Ok, CheckStatus::Ok]);
+        assert_eq!(grades("reactor.smp = 3"), [CheckStatus::Warn, CheckStatus::Ok]);
+        assert_eq!(grades("reactor.memory = '3GiB'"), [CheckStatus::Ok, CheckStatus::Warn]);
     }
 }

@@ -18,7 +18,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::{AdminError, PollTimer, post_json};
+use sunstar_remote::admin_request::{AdminError, PollTimer, post_json};
 use sunstar_remote::http::{self, Response};
 use sunstar_remote::status;
 
@@ -42,8 +42,9 @@ const POLLS_PER_LOG_LINE: u128 = 50;
 /// If the node cannot start on this machine, or the cluster does not admit it.
 pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, Failure> {
     let kept = StoredMap::read(&config.settings.node.data_dir).map_err(Failure::general)?;
-    let home = |StoredMap { cluster, map }| ClusterInfo { cluster, group_count: 0, shard_map: map };
-    let told = match kept.map(|kept| refresh_map(kept, joining)).transpose()? {
+    let cluster_info =
+        |StoredMap { cluster, map }| ClusterInfo { cluster, group_count: 0, shard_map: map };
+    let fetched = match kept.map(|kept| refresh_map(kept, joining)).transpose()? {
         Some(kept) if kept.map.node(joining.node.id).is_none() => {
             return Err(Failure::general(format!(
                 "{} was removed from the cluster: to add it again, empty its data directory",
@@ -68,7 +69,7 @@ pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, 
             .run()?
         }
     };
-    let node = config.node_config_for(home(told))?;
+    let node = config.node_config_for(cluster_info(fetched))?;
     io::run_preflight(&node).map_err(Failure::general)?;
     Ok(node)
 }
@@ -88,7 +89,7 @@ fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failur
     let (clients, peers) = (resolve(client), resolve(peer));
     let call = |address: &SocketAddr| TcpStream::connect_timeout(address, PROBE_TIMEOUT);
     let is_client_host = |it: &SocketAddr| clients.iter().any(|other| other.ip() == it.ip());
-    let is_refused = |it| call(it).is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused);
+    let is_refused = |it| call(it).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
     let is_wrong = listeners.iter().all(Result::is_ok)
         && peers.iter().any(|it| is_client_host(it) && call(it).is_ok())
         && clients.iter().all(is_refused);
@@ -167,18 +168,18 @@ struct JoinAttempt<'a> {
 impl JoinAttempt<'_> {
     /// Retries until the shard map lists this node, and returns that map.
     fn run(mut self) -> Result<StoredMap, Failure> {
-        let mut pauses = PollTimer::with_timeout(JOIN_TIMEOUT);
+        let mut timer = PollTimer::with_timeout(JOIN_TIMEOUT);
         loop {
-            let waits_for = match self.step()? {
+            let wait_reason = match self.step()? {
                 Ok(map) => return Ok(map),
-                Err(waits_for) => waits_for,
+                Err(wait_reason) => wait_reason,
             };
-            if pauses.polls_left().is_multiple_of(POLLS_PER_LOG_LINE) {
-                tracing::info!(through = self.config.seed_address, "joining: {waits_for}");
+            if timer.polls_left().is_multiple_of(POLLS_PER_LOG_LINE) {
+                tracing::info!(through = self.config.seed_address, "joining: {wait_reason}");
             }
-            if !pauses.wait() {
+            if !timer.wait() {
                 return Err(Failure::unreachable(format!(
-                    "{waits_for}: the cluster has not taken the node in for {} s. Check --join; a \
+                    "{wait_reason}: the cluster has not taken the node in for {} s. Check --join; a \
                      majority of the nodes that hold the shard master (g0) must be up",
                     JOIN_TIMEOUT.as_secs()
                 )));
@@ -188,28 +189,28 @@ impl JoinAttempt<'_> {
 
     /// Advances the join. Returns the shard map once it lists this node, or else the reason for waiting.
     fn step(&mut self) -> Result<Result<StoredMap, String>, Failure> {
-        let told = match fetch_map(&self.config.seed_address, REQUEST_TIMEOUT)? {
-            Ok(told) => told,
+        let fetched = match fetch_map(&self.config.seed_address, REQUEST_TIMEOUT)? {
+            Ok(fetched) => fetched,
             Err(cause) => return Ok(Err(cause)),
         };
-        if !self.cluster_id.accepts(told.cluster) {
+        if !self.cluster_id.accepts(fetched.cluster) {
             return Err(Failure::general(format!(
                 "cluster {:016x} answers at {}, but this node belongs to cluster {:016x}: check --join and --data-dir",
-                told.cluster.0, self.config.seed_address, self.cluster_id.0
+                fetched.cluster.0, self.config.seed_address, self.cluster_id.0
             )));
         }
-        self.cluster_id = told.cluster;
+        self.cluster_id = fetched.cluster;
         let me = &self.config.node;
         if !self.is_added {
-            self.check_no_conflict(&told.map)?;
+            self.check_no_conflict(&fetched.map)?;
         }
-        if is_in_shard_map(&told.map, me) {
-            return Ok(Ok(told));
+        if is_in_shard_map(&fetched.map, me) {
+            return Ok(Ok(fetched));
         }
         if self.is_added {
             return Ok(Err("the node that was asked does not know yet of this one".to_owned()));
         }
-        let waits_for = match self.request_add_node() {
+        let wait_reason = match self.request_add_node() {
             Ok(_) => None,
             Err(AdminError::NoResponse(cause) | AdminError::Starting(cause)) => Some(cause),
             Err(AdminError::Refused(refusal)) => match refusal.reason {
@@ -218,8 +219,8 @@ impl JoinAttempt<'_> {
                 _ => return Err(Failure::general(AdminError::Refused(refusal).text())),
             },
         };
-        self.is_added = waits_for.is_none();
-        Ok(Err(waits_for.unwrap_or_else(|| "it was added".to_owned())))
+        self.is_added = wait_reason.is_none();
+        Ok(Err(wait_reason.unwrap_or_else(|| "it was added".to_owned())))
     }
 
     fn request_add_node(&self) -> Result<PlacementView, AdminError> {
@@ -238,7 +239,7 @@ impl JoinAttempt<'_> {
 
     /// Checks that no other node has this node's ID or addresses.
     fn check_no_conflict(&self, map: &ShardMap) -> Result<(), Failure> {
-        let (me, through) = (&self.config.node, &self.config.seed_address);
+        let (me, seed) = (&self.config.node, &self.config.seed_address);
         let taken = |other: &&NodeInfo| {
             other.id != me.id
                 && (other.peer_address == me.peer_address
@@ -252,7 +253,7 @@ impl JoinAttempt<'_> {
         }
         let Some(listed) = map.node(me.id) else { return Ok(()) };
         let (node, peer, client) = (me.id, &listed.peer_address, &listed.client_address);
-        if is_node_up(node, through)? {
+        if is_node_up(node, seed)? {
             return Err(Failure::general(format!(
                 "{node} is in the cluster already, at {peer} and {client}, and up: take another \
                  --node-id, or stop that one first"
@@ -269,13 +270,13 @@ impl JoinAttempt<'_> {
     }
 }
 
-/// Returns whether `node` is up, according to the node at the address `through`.
-fn is_node_up(node: NodeId, through: &str) -> Result<bool, Failure> {
+/// Returns whether `node` is up, according to the node at the address `seed`.
+fn is_node_up(node: NodeId, seed: &str) -> Result<bool, Failure> {
     let status =
-        status::fetch_status(through, false).map_err(|why| Failure::unreachable(why.cause()))?;
-    let is_it = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
-    let is_up = |peer: &serde_json::Value| is_it(peer) && peer["up"].as_bool() == Some(true);
-    Ok(is_it(&status.json) || status.peers().any(is_up))
+        status::fetch_status(seed, false).map_err(|error| Failure::unreachable(error.cause()))?;
+    let is_node = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
+    let is_up = |peer: &serde_json::Value| is_node(peer) && peer["up"].as_bool() == Some(true);
+    Ok(is_node(&status.json) || status.peers().any(is_up))
 }
 
 /// Fetches the shard map from `address`. The inner error is transient and worth a retry.

@@ -1,4 +1,4 @@
-//! Where `tracing` events go: standard error, one line each.
+//! Sets up logging, which writes each `tracing` event as one line to standard error.
 
 use std::io::IsTerminal;
 

@@ -68,9 +68,9 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     let voters: Vec<NodeId> = voters.copied().collect();
     let node = OfflineNode::open(config.node_config()?);
     let node = node.map_err(Failure::general)?;
-    let here = node.surviving_replicas().map_err(Failure::general)?;
-    let forcing = VoterOverride::new(&voters, &abandoned_groups(matches, &here)?, &here);
-    let survivors = selected_replicas(matches, here)?;
+    let local = node.surviving_replicas().map_err(Failure::general)?;
+    let voter_override = VoterOverride::new(&voters, &abandoned_groups(matches, &local)?, &local);
+    let survivors = selected_replicas(matches, local)?;
     for survivor in &survivors {
         println!("found {}", describe_replica(survivor));
     }
@@ -86,7 +86,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
         )));
     }
     for Survivor { group, .. } in survivors {
-        let forced = node.force_voters(group, &forcing).map_err(Failure::general)?;
+        let forced = node.force_voters(group, &voter_override).map_err(Failure::general)?;
         tracing::warn!(
             %group,
             voters = format_nodes(&voters),
@@ -131,7 +131,7 @@ fn print_consequences(survivors: &[Survivor], map: &ShardMap) {
     }
 }
 
-fn abandoned_groups(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
+fn abandoned_groups(matches: &ArgMatches, local: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
     let groups: Vec<GroupId> =
         matches.get_many(ABANDON_FLAG).into_iter().flatten().copied().collect();
     for &group in &groups {
@@ -140,7 +140,7 @@ fn abandoned_groups(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<Group
                 "--{ABANDON_FLAG} {group}: only a group that owns slots can be abandoned"
             )));
         }
-        if here.iter().any(|survivor| survivor.group == group) {
+        if local.iter().any(|survivor| survivor.group == group) {
             return Err(Failure::usage(format!(
                 "--{ABANDON_FLAG} {group}: this node has a replica of it; recover it with --{GROUP_FLAG}"
             )));
@@ -149,7 +149,7 @@ fn abandoned_groups(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<Group
     Ok(groups)
 }
 
-/// Returns the replicas of the groups in `--group`, including all their lanes.
+/// Returns the replicas of the groups in `--group`, including all lanes (Raft logs) of a multi-leader group.
 fn selected_replicas(
     matches: &ArgMatches,
     survivors: Vec<Survivor>,
@@ -162,9 +162,9 @@ fn selected_replicas(
         let group = text.parse::<GroupId>().ok();
         let found = survivors.iter().find(|survivor| Some(survivor.group) == group);
         found.map(|survivor| survivor.group.base()).ok_or_else(|| {
-            let here: Vec<String> = survivors.iter().map(|one| one.group.to_string()).collect();
-            let here = here.join(", ");
-            Failure::usage(format!("--{GROUP_FLAG} {text}: this node has replicas of {here}"))
+            let local: Vec<String> = survivors.iter().map(|it| it.group.to_string()).collect();
+            let local = local.join(", ");
+            Failure::usage(format!("--{GROUP_FLAG} {text}: this node has replicas of {local}"))
         })
     };
     let groups: Vec<GroupId> = named.iter().map(find).collect::<Result<_, _>>()?;
@@ -182,8 +182,8 @@ fn describe_replica(survivor: &Survivor) -> String {
         ("learners", &configuration.learners),
         ("voters to be", &configuration.voters_next),
     ];
-    for (what, nodes) in others.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
-        text = format!("{text}, {what} {}", format_nodes(nodes));
+    for (label, nodes) in others.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
+        text = format!("{text}, {label} {}", format_nodes(nodes));
     }
     text
 }

@@ -104,8 +104,8 @@ impl LiveSettings {
             }
         });
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
-        let is_password_gone = self.security.auth_policy.first_password.is_some()
-            && security.auth_policy.first_password.is_none();
+        let is_password_gone = self.security.auth_policy.initial_password.is_some()
+            && security.auth_policy.initial_password.is_none();
         fixed.chain(overridden).chain(is_password_gone.then(UnappliedSetting::password)).collect()
     }
 }

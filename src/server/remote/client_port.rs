@@ -6,8 +6,8 @@ use sunstar_cli::ports;
 use sunstar_client::Options;
 use sunstar_client::blocking::{Client, ConnectError};
 
+use super::cluster_id;
 use super::connection::security;
-use super::identity;
 
 const WRONG_PORT_HINT: &str = "--target takes a node's --client-addr (port 7400 by default)";
 
@@ -35,7 +35,7 @@ pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
         let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
         Some(Client::connect_with(&[address], options, security()).ok()?.cluster())
     };
-    match identity::common_cluster(addresses, identify) {
+    match cluster_id::common_cluster(addresses, identify) {
         Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), security())
             .map(|client| client.cluster())
             .map_err(Failure::unreachable),

@@ -166,14 +166,14 @@ impl hyper::rt::Read for BlockingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
-        mut room: ReadBufCursor<'_>,
+        mut buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         if !self.has_sent {
             return Poll::Pending;
         }
-        let mut bytes = vec![0; room.remaining()];
+        let mut bytes = vec![0; buffer.remaining()];
         match self.stream.read(&mut bytes) {
-            Ok(count) => room.put_slice(&bytes[..count]),
+            Ok(count) => buffer.put_slice(&bytes[..count]),
             Err(error) if error.kind() == ErrorKind::Interrupted => return Poll::Pending,
             // A starting node closes without a TLS `close_notify`. `hyper` still detects a truncated body.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
@@ -207,8 +207,8 @@ pub fn parse_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
     /// A mock stream that discards writes and returns canned bytes.
     struct CannedStream(Cursor<Vec<u8>>);
     impl Read for CannedStream {
-        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-            self.0.read(room)
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.read(buffer)
         }
     }
     impl Write for CannedStream {

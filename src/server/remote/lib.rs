@@ -4,11 +4,11 @@
 //! master ─▶ identity, status, asking ─▶ http ─▶ connection
 //! ```
 
-pub mod asking;
+pub mod admin_request;
 pub mod client_port;
+mod cluster_id;
 pub mod connection;
 pub mod http;
-mod identity;
 pub mod master;
 pub mod status;
 pub mod version;

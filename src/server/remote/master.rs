@@ -15,8 +15,8 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId};
 use sunstar_cli::{self as cli, output_flag, value_flag};
 
-use super::asking::{AdminError, PollTimer, parse_json_response};
-use super::{http, identity, status};
+use super::admin_request::{AdminError, PollTimer, parse_json_response};
+use super::{cluster_id, http, status};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// The timeout of a readiness or liveness probe.
@@ -75,7 +75,8 @@ impl MasterClient {
         if self.cluster_id.get() == ClusterId(0) {
             let unnamed =
                 || AdminError::NoResponse("the node's status names no cluster".to_owned());
-            self.cluster_id.set(identity::id_in_status(&self.get("/status")?).ok_or_else(unnamed)?);
+            self.cluster_id
+                .set(cluster_id::id_in_status(&self.get("/status")?).ok_or_else(unnamed)?);
         }
         Ok(self.cluster_id.get())
     }
@@ -98,16 +99,16 @@ impl MasterClient {
         if !operation.is_query() {
             self.check_single_cluster()?;
         }
-        let mut pauses = PollTimer::with_timeout(ELECTION_WAIT);
+        let mut timer = PollTimer::with_timeout(ELECTION_WAIT);
         loop {
             // A query has no side effects, so it can be retried on another node after a timeout.
-            let asks_only = operation.is_query();
-            let passes_on = |it: &AdminError| it.can_retry() || asks_only && it.is_no_response();
-            match self.try_each(
+            let is_query = operation.is_query();
+            let try_next = |it: &AdminError| it.can_retry() || is_query && it.is_no_response();
+            match self.try_each_node(
                 |address| self.send(address, "/placement", Some(&body), REQUEST_TIMEOUT),
-                passes_on,
+                try_next,
             ) {
-                Err(unanswered) if unanswered.can_retry() && pauses.wait() => {}
+                Err(unanswered) if unanswered.can_retry() && timer.wait() => {}
                 answer => return answer,
             }
         }
@@ -122,7 +123,7 @@ impl MasterClient {
         operation: &PlacementOperation,
     ) -> Result<PlacementView, AdminError> {
         match self.request(operation) {
-            Err(why) if why.has_reason(GroupError::NoChange) => {
+            Err(error) if error.has_reason(GroupError::NoChange) => {
                 eprintln!("nothing to do: the cluster is already in that state");
                 self.placement()
             }
@@ -135,7 +136,7 @@ impl MasterClient {
     /// # Errors
     /// If no node responds, or the request is rejected.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, AdminError> {
-        self.try_each(
+        self.try_each_node(
             |address| self.send(address, path, None, REQUEST_TIMEOUT),
             AdminError::can_retry,
         )
@@ -179,7 +180,7 @@ impl MasterClient {
         if !matches!(operation, GroupOperation::Members {}) {
             self.check_single_cluster()?;
         }
-        self.try_each(
+        self.try_each_node(
             |address| self.send(address, &path, Some(&body), REQUEST_TIMEOUT),
             AdminError::can_retry,
         )
@@ -201,7 +202,7 @@ impl MasterClient {
         };
         let path = format!("/member/{node}");
         self.check_single_cluster()?;
-        self.try_each(
+        self.try_each_node(
             |address| self.send(address, &path, Some(&body), timeout),
             |it| it.can_retry() || it.is_no_response() || it.has_reason(GroupError::UnknownNode),
         )
@@ -215,8 +216,8 @@ impl MasterClient {
         let Some(operation) = operation else { return self.get("/users") };
         self.check_single_cluster()?;
         let body = serde_json::json!(operation).to_string();
-        let question = |address: &str| self.send(address, "/users", Some(&body), REQUEST_TIMEOUT);
-        self.try_each(question, AdminError::can_retry)
+        let request = |address: &str| self.send(address, "/users", Some(&body), REQUEST_TIMEOUT);
+        self.try_each_node(request, AdminError::can_retry)
     }
 
     /// Returns each node's ID and whether it is up, as seen by one node.
@@ -224,24 +225,24 @@ impl MasterClient {
     /// # Errors
     /// If no node responds.
     pub fn liveness(&self) -> Result<Vec<(u64, bool)>, AdminError> {
-        let ask = |address: &str| status::fetch_status(address, false);
-        let status = self.try_each(ask, AdminError::is_no_response)?;
+        let fetch = |address: &str| status::fetch_status(address, false);
+        let status = self.try_each_node(fetch, AdminError::is_no_response)?;
         let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
         let peers = status.peers();
-        let itself = status.json["node"].as_u64().map(|node| (node, true));
-        Ok(peers.filter_map(peer).chain(itself).collect())
+        let own_entry = status.json["node"].as_u64().map(|node| (node, true));
+        Ok(peers.filter_map(peer).chain(own_entry).collect())
     }
 
-    /// Sends a request to each node in turn, ready nodes first, for as long as `passes_on` accepts the error. A
+    /// Sends a request to each node in turn, ready nodes first, for as long as `try_next` accepts the error. A
     /// partitioned or removed node cannot reach the leader, but another node may.
-    fn try_each<T>(
+    fn try_each_node<T>(
         &self,
-        question: impl Fn(&str) -> Result<T, AdminError>,
-        passes_on: impl Fn(&AdminError) -> bool,
+        request: impl Fn(&str) -> Result<T, AdminError>,
+        try_next: impl Fn(&AdminError) -> bool,
     ) -> Result<T, AdminError> {
         let (mut unready, mut silent, mut last) = (Vec::new(), Vec::new(), None);
-        let mut ask = |address: &str| match question(address) {
-            Err(unanswered) if passes_on(&unanswered) => {
+        let mut attempt = |address: &str| match request(address) {
+            Err(unanswered) if try_next(&unanswered) => {
                 last = Some(unanswered.prefer_retryable(last.take()));
                 None
             }
@@ -249,7 +250,7 @@ impl MasterClient {
         };
         for address in self.candidates() {
             match self.probe_ready(address) {
-                Ok(true) if let Some(answer) = ask(address) => return answer,
+                Ok(true) if let Some(answer) = attempt(address) => return answer,
                 Ok(true) => {}
                 Ok(false) => unready.push(address),
                 Err(error) => {
@@ -259,11 +260,12 @@ impl MasterClient {
                 }
             }
         }
-        if let Some(answer) = unready.into_iter().find_map(|address| ask(address)) {
+        if let Some(answer) = unready.into_iter().find_map(|address| attempt(address)) {
             return answer;
         }
-        let nobody = || AdminError::NoResponse(format!("no node answers: {}", silent.join("; ")));
-        Err(last.unwrap_or_else(nobody))
+        let no_response =
+            || AdminError::NoResponse(format!("no node answers: {}", silent.join("; ")));
+        Err(last.unwrap_or_else(no_response))
     }
 
     fn send<T: DeserializeOwned>(
@@ -293,11 +295,11 @@ impl MasterClient {
     fn pin_cluster(&self, found: ClusterId) -> Result<(), String> {
         match self.cluster_id.get() {
             _ if found == ClusterId(0) => {}
-            meant if meant.accepts(found) => self.cluster_id.set(found),
-            meant => {
+            expected if expected.accepts(found) => self.cluster_id.set(found),
+            expected => {
                 return Err(format!(
                     "another cluster answers: {:016x}, not {:016x}",
-                    found.0, meant.0
+                    found.0, expected.0
                 ));
             }
         }
@@ -309,7 +311,7 @@ impl MasterClient {
         if self.addresses.len() < 2 || self.is_single_cluster.get() {
             return Ok(());
         }
-        let found = identity::common_cluster(&self.addresses, identity::query_cluster_id);
+        let found = cluster_id::common_cluster(&self.addresses, cluster_id::query_cluster_id);
         found.and_then(|it| self.pin_cluster(it)).map_err(|message| {
             let remedy = "name only one cluster's nodes in --admin-addr".to_owned();
             AdminError::Refused(GroupRefusal { reason: GroupError::Refused, message, remedy })
@@ -371,7 +373,8 @@ mod tests {
         let (asked, requests) = std::thread::scope(|scope| {
             let silent = scope.spawn(|| serve(&listeners[0], ""));
             scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\n\r\n"));
-            let asked = [(); 3].map(|()| master.try_each(|it| Ok(it.to_owned()), |_| false).ok());
+            let asked =
+                [(); 3].map(|()| master.try_each_node(|it| Ok(it.to_owned()), |_| false).ok());
             master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
             (asked, silent.join().unwrap())
         });
@@ -388,7 +391,7 @@ mod tests {
         let asked = std::thread::scope(|scope| {
             scope.spawn(|| serve(&listeners[0], "HTTP/1.1 503 No\r\nSunstar-Cluster: c1\r\n\r\n"));
             scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\nSunstar-Cluster: c2\r\n\r\n"));
-            let asked = master.try_each(|it| Ok(it.to_owned()), |_| false).ok();
+            let asked = master.try_each_node(|it| Ok(it.to_owned()), |_| false).ok();
             master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
             asked
         });

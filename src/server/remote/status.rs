@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sunstar_base::ClusterVersion;
 
-use super::asking::AdminError;
+use super::admin_request::AdminError;
 use super::http;
 
 /// One node's answer to `/status`.
@@ -114,11 +114,11 @@ impl NodeStatus {
 
     /// Returns whether the node is not ready mainly because it is still applying its log.
     pub fn is_catching_up(&self) -> bool {
-        let is_hindered = !self.knows_all_leaders()
+        let is_blocked = !self.knows_all_leaders()
             || self.cores().iter().any(|core| core["disk_full"] == true)
             || self.groups().any(|group| group["stalled"] == true);
         let is_behind = self.groups().any(|group| group["catching_up"].as_u64() > Some(0));
-        !self.is_ready && is_behind && !is_hindered
+        !self.is_ready && is_behind && !is_blocked
     }
 
     /// Returns whether the node has replicas and each of them knows its leader.
@@ -131,9 +131,9 @@ impl NodeStatus {
 mod tests {
     use super::*;
 
-    /// Builds the status of a node with one core and two groups. The second has a leader only if `led` is true.
-    fn sample_status(led: bool) -> NodeStatus {
-        let leader = if led { Value::from(2) } else { Value::Null };
+    /// Builds the status of a node with one core and two groups. The second has a leader only if `has_leader` is true.
+    fn sample_status(has_leader: bool) -> NodeStatus {
+        let leader = if has_leader { Value::from(2) } else { Value::Null };
         let json = serde_json::json!({
             "node": 1, "stalls": 0, "cores": [{
                 "core": 0, "commands": 7, "groups": [
@@ -144,13 +144,13 @@ mod tests {
                 ],
             }],
         });
-        NodeStatus { json, is_ready: led, reason: "group g2 has no leader".to_owned() }
+        NodeStatus { json, is_ready: has_leader, reason: "group g2 has no leader".to_owned() }
     }
 
     #[test]
     fn node_is_catching_up_only_if_its_backlog_is_the_worst_problem() {
-        let behind = |led, entries: u64, is_full: bool| {
-            let mut status = NodeStatus { is_ready: false, ..sample_status(led) };
+        let behind = |has_leader, entries: u64, is_full: bool| {
+            let mut status = NodeStatus { is_ready: false, ..sample_status(has_leader) };
             status.json["cores"][0]["groups"][0]["catching_up"] = entries.into();
             status.json["cores"][0]["disk_full"] = is_full.into();
             status.is_catching_up()

@@ -9,9 +9,9 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Client;
 use sunstar_client::{Answer, ClientError, Command, Rejection, Reply};
 
-use crate::asking::PollTimer;
+use crate::admin_request::PollTimer;
 
-/// How long a new cluster may take to leave version 1, at which it begins.
+/// How long to wait for a new cluster to upgrade from its initial cluster version, 1.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the newest cluster version that accepts the same types and sizes as the cluster. Sends only reads.
@@ -22,7 +22,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// If a read gets no answer.
 pub fn probe_data_types(client: &mut Client) -> Result<ClusterVersion, Failure> {
     let mut was_denied = false;
-    let version = detect(|args| {
+    let version = detect_version(|args| {
         let (slot, call) = (Slot::of_key(args[1]), &call_of(args));
         let reply = run_probe(client, Command::CallSlot { slot, call, reads: true })?;
         was_denied |= reply.is_none();
@@ -37,7 +37,7 @@ pub fn probe_data_types(client: &mut Client) -> Result<ClusterVersion, Failure> 
     Ok(version)
 }
 
-fn detect(
+fn detect_version(
     mut is_refused: impl FnMut(&[&[u8]]) -> Result<bool, Failure>,
 ) -> Result<ClusterVersion, Failure> {
     let mut timer = PollTimer::with_timeout(STARTUP_TIMEOUT);
@@ -95,6 +95,9 @@ mod tests {
     #[test]
     fn a_new_cluster_gets_time_to_adopt_its_version() {
         let mut refusals = 0..2;
-        assert_eq!(detect(|_| Ok(refusals.next().is_some())).unwrap(), ClusterVersion::NEWEST);
+        assert_eq!(
+            detect_version(|_| Ok(refusals.next().is_some())).unwrap(),
+            ClusterVersion::NEWEST
+        );
     }
 }

@@ -5,9 +5,9 @@ use sunstar_client::{Completion, Doubt, Outcome, Reply};
 use sunstar_history::Begun;
 
 use super::{Client, Records};
-use crate::calls::{OnceRetry, RequestPurpose};
-use crate::trials::Status;
-use crate::verdict::Failure;
+use crate::limit_trials::TrialOutcome;
+use crate::redis_calls::{OnceRetry, RequestPurpose};
+use crate::run_report::Failure;
 use crate::world::World;
 
 impl Client {
@@ -23,7 +23,8 @@ impl Client {
             let ticket = completion.ticket;
             if let Some(purpose) = self.unrecorded_calls.remove(&ticket) {
                 if let RequestPurpose::LimitTest(sequence) = purpose {
-                    self.trial_outcomes.push((sequence, Status::from_outcome(&completion.outcome)));
+                    self.trial_outcomes
+                        .push((sequence, TrialOutcome::from_outcome(&completion.outcome)));
                     continue;
                 }
                 let token = check_unrecorded_reply(self.id, &purpose, &completion, now)?;
@@ -116,7 +117,7 @@ fn check_unrecorded_reply(
     match (purpose, reply) {
         (RequestPurpose::OpenSession, Reply::Bulk(token)) => Ok(Some(token)),
         (RequestPurpose::OpenSession, _) => Err(failure("a token was not given")),
-        (RequestPurpose::Retry(told), _) if told != applied.value => {
+        (RequestPurpose::Retry(first_reply), _) if first_reply != applied.value => {
             Err(failure("a command that is to happen once was told something else the second time"))
         }
         _ => Ok(None),

@@ -196,8 +196,8 @@ pub(super) fn aligned_chunks(
     let mut rest = bytes;
     std::iter::from_fn(move || {
         let at = offset + (bytes.len() - rest.len()) as u64;
-        let room = size - usize_of(at % size as u64);
-        let (piece, after) = rest.split_at(room.min(rest.len()));
+        let space = size - usize_of(at % size as u64);
+        let (piece, after) = rest.split_at(space.min(rest.len()));
         rest = after;
         (!piece.is_empty()).then_some((at, piece))
     })

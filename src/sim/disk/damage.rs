@@ -6,7 +6,7 @@ use sunstar_wal::{BLOCK, SegmentId};
 
 use super::contents::SECTOR_BYTES;
 use super::volume::{FileId, FileName, Volume};
-use super::{Disk, Output};
+use super::{Disk, DiskOutput};
 
 /// A fault injected into a log write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +45,11 @@ const SUPERBLOCK_DAMAGE_ONE_IN: u32 = 32;
 impl Disk {
     /// Queues a fault for the core's next log write that has none yet. Returns `false` instead if the core has not
     /// written anything, since it may never write.
-    pub fn fail_write(&mut self, core: CoreId, harm: WriteFault) -> bool {
+    pub fn fail_write(&mut self, core: CoreId, fault: WriteFault) -> bool {
         let files = self.core_mut(core);
         let writes = !files.segments.list().is_empty();
         if writes {
-            files.write_faults.push_back(harm);
+            files.write_faults.push_back(fault);
         }
         writes
     }
@@ -101,8 +101,8 @@ impl Disk {
         for core in self.cores_mut() {
             for (file, at, mask) in std::mem::take(&mut core.corrupt_snapshots) {
                 // A power loss may have truncated the snapshot before it was synced.
-                let there = core.volume.list().any(|(_, its)| its == file);
-                if there && at < core.volume.file(file).length() {
+                let exists = core.volume.list().any(|(_, listed)| listed == file);
+                if exists && at < core.volume.file(file).length() {
                     core.volume.file_mut(file).flip_bits(at, mask);
                 }
             }
@@ -135,10 +135,10 @@ impl Disk {
         &mut self,
         core: CoreId,
         write: &LogWrite,
-        harm: Option<WriteFault>,
-    ) -> Output {
+        fault: Option<WriteFault>,
+    ) -> DiskOutput {
         let LogWrite { segment, offset, ref bytes, .. } = *write;
-        match harm {
+        match fault {
             None => self.file_of(core, segment).write_durably(offset, bytes),
             Some(WriteFault::Lost) => self.record_missing_write(core, write),
             Some(WriteFault::Misdirected) => {
@@ -149,10 +149,10 @@ impl Disk {
             }
             Some(WriteFault::Failed) => {
                 self.tear_write(core, write);
-                return Output::WriteFailed;
+                return DiskOutput::WriteFailed;
             }
         }
-        Output::LogWritten(write.write_id)
+        DiskOutput::LogWritten(write.write_id)
     }
 
     /// Picks a target for a misdirected write that overlaps neither its own range nor the log's tail, where damage

@@ -12,7 +12,7 @@ const LOST_BATCHES_MAX: u64 = 64;
 
 impl Disk {
     /// Starts advancing a core's end marker to `end`, if that is due. Call at each tick; no completion follows.
-    pub fn mark_end(&mut self, now: Time, core: CoreId, end: BatchNumber) {
+    pub fn advance_end_mark(&mut self, now: Time, core: CoreId, end: BatchNumber) {
         let mark = self.core_mut(core).end_mark.as_mut();
         if let Some(write) = mark.and_then(|mark| mark.poll(now, end)) {
             let took = self.speed.write(write.bytes.len(), false, &mut self.random);
@@ -20,7 +20,8 @@ impl Disk {
         }
     }
 
-    /// Zeroes the end of each core's log, from a batch that its mark covers. Returns whether any log had such a batch.
+    /// Zeroes the end of each core's log, from a batch that its end marker records as durable. Returns whether any log
+    /// had such a batch.
     ///
     /// # Panics
     /// If a process runs.

@@ -7,8 +7,8 @@ use sunstar_placement::ShardMap;
 use sunstar_reactor::MapWrite;
 use sunstar_reactor::map_bytes::decode_map;
 
-use super::start::OpenError;
-use super::{Disk, FileName, Operation, Output};
+use super::startup::OpenError;
+use super::{Disk, DiskOutput, FileName, Operation};
 
 /// The delay before a map write to a full disk is retried.
 const RETRY_DELAY: Micros = Micros::from_millis(300);
@@ -37,7 +37,7 @@ impl Disk {
     }
 
     /// Completes a map write durably, or schedules a retry if the disk is full.
-    pub(super) fn complete_map_write(&mut self, now: Time, write: MapWrite) -> Option<Output> {
+    pub(super) fn complete_map_write(&mut self, now: Time, write: MapWrite) -> Option<DiskOutput> {
         if self.is_full {
             let write = self.map_writer.pending_write.take().unwrap_or(write);
             self.schedule_operation(now + RETRY_DELAY, CoreId(0), Operation::WriteMap(write));
@@ -47,7 +47,7 @@ impl Disk {
         self.sync_root();
         self.map_writer.is_writing = false;
         self.start_map_write(now);
-        Some(Output::MapWritten(write.epoch))
+        Some(DiskOutput::MapWritten(write.epoch))
     }
 
     /// Simulates a crash during a map write. The file may or may not have been renamed, and the rename is not durable.
@@ -89,7 +89,7 @@ mod tests {
     }
 
     /// Completes the disk operations that are due by `until`.
-    fn poll_until(disk: &mut Disk, until: Time) -> Vec<Output> {
+    fn poll_until(disk: &mut Disk, until: Time) -> Vec<DiskOutput> {
         let mut done = Vec::new();
         while let Some(due) = disk.deadline().filter(|&due| due <= until) {
             done.extend(disk.poll(due).map(|(_, done)| done));
@@ -104,17 +104,17 @@ mod tests {
             let mut disk = blank_disk(seed);
             assert_eq!(start_disk(&mut disk), 1, "a blank disk keeps none");
             disk.write_map(Time(0), map_write(2));
-            assert_eq!(poll_until(&mut disk, Time(1_000_000)), [Output::MapWritten(2)]);
+            assert_eq!(poll_until(&mut disk, Time(1_000_000)), [DiskOutput::MapWritten(2)]);
             for epoch in 3..6 {
                 disk.write_map(Time(1_000_000), map_write(epoch));
             }
-            let powerless = seed % 2 == 0;
-            if powerless {
+            let loses_power = seed % 2 == 0;
+            if loses_power {
                 disk.lose_power();
             } else {
                 disk.crash_process();
             }
-            *kept.entry((powerless, start_disk(&mut disk))).or_default() += 1;
+            *kept.entry((loses_power, start_disk(&mut disk))).or_default() += 1;
         }
         let outcomes: Vec<(bool, u64)> = kept.keys().copied().collect();
         assert_eq!(outcomes, [(false, 2), (false, 3), (true, 2), (true, 3)], "{kept:?}");
@@ -128,14 +128,14 @@ mod tests {
             disk.write_map(Time(0), map_write(epoch));
         }
         let written = poll_until(&mut disk, Time(1_000_000));
-        assert_eq!(written, [Output::MapWritten(2), Output::MapWritten(5)]);
+        assert_eq!(written, [DiskOutput::MapWritten(2), DiskOutput::MapWritten(5)]);
         disk.set_full(true);
         for epoch in 6..9 {
             disk.write_map(Time(1_000_000), map_write(epoch));
         }
         assert_eq!(poll_until(&mut disk, Time(3_000_000)), []);
         disk.set_full(false);
-        assert_eq!(poll_until(&mut disk, Time(5_000_000)), [Output::MapWritten(8)]);
+        assert_eq!(poll_until(&mut disk, Time(5_000_000)), [DiskOutput::MapWritten(8)]);
         disk.lose_power();
         assert_eq!(start_disk(&mut disk), 8);
         disk.crash_process();

@@ -8,7 +8,7 @@ use sunstar_reactor::SnapshotWrite;
 
 use super::contents::FileContents;
 use super::volume::{FileId, FileName, Volume};
-use super::{CoreFiles, Disk, Operation, Output};
+use super::{CoreFiles, Disk, DiskOutput, Operation};
 
 /// The longest pause after a snapshot chunk, which leaves the disk to other writers.
 const CHUNK_PAUSE_MAX: Micros = Micros::from_millis(50);
@@ -29,7 +29,7 @@ pub(super) enum SnapshotStep {
     /// Makes the complete file durable.
     SyncFile(CompleteSnapshot),
     /// Makes the file's final name durable.
-    SyncName(CompleteSnapshot),
+    SyncRename(CompleteSnapshot),
     /// Makes the removal of a group's snapshots durable.
     SyncRemoval(GroupId),
 }
@@ -73,7 +73,7 @@ impl Disk {
                 (due.since(now), SnapshotStep::WriteChunk(write, took))
             }
             SnapshotTask::Remove(group) => {
-                self.core_mut(core).remove_snapshots(|its, _| its == group);
+                self.core_mut(core).remove_snapshots(|owner, _| owner == group);
                 (self.speed.flush_time(&mut self.random), SnapshotStep::SyncRemoval(group))
             }
         };
@@ -86,13 +86,13 @@ impl Disk {
         now: Time,
         core: CoreId,
         step: SnapshotStep,
-    ) -> Option<Output> {
+    ) -> Option<DiskOutput> {
         let no_room = self.is_full;
         let files = self.core_mut(core);
         let done = match step {
             SnapshotStep::WriteChunk(write, _) if no_room => {
                 files.abort_snapshot(&write);
-                Output::SnapshotFailed(write.snapshot)
+                DiskOutput::SnapshotFailed(write.snapshot)
             }
             SnapshotStep::WriteChunk(write, took) => {
                 files.append_snapshot_chunk(&write);
@@ -106,25 +106,25 @@ impl Disk {
                 self.schedule_operation(now + took, core, Operation::Snapshot(next));
                 return None;
             }
-            SnapshotStep::Pause(snapshot) => Output::SnapshotWritten(snapshot),
+            SnapshotStep::Pause(snapshot) => DiskOutput::SnapshotWritten(snapshot),
             SnapshotStep::SyncFile(whole) => {
                 files.finish_snapshot(whole);
                 let took = self.speed.flush_time(&mut self.random);
                 self.schedule_operation(
                     now + took,
                     core,
-                    Operation::Snapshot(SnapshotStep::SyncName(whole)),
+                    Operation::Snapshot(SnapshotStep::SyncRename(whole)),
                 );
                 return None;
             }
-            SnapshotStep::SyncName(CompleteSnapshot { snapshot, group, index }) => {
+            SnapshotStep::SyncRename(CompleteSnapshot { snapshot, group, index }) => {
                 files.volume.sync();
-                files.remove_snapshots(|its, other| its == group && other != index);
-                Output::SnapshotWritten(snapshot)
+                files.remove_snapshots(|owner, other| owner == group && other != index);
+                DiskOutput::SnapshotWritten(snapshot)
             }
             SnapshotStep::SyncRemoval(group) => {
                 files.volume.sync();
-                Output::SnapshotsRemoved(group)
+                DiskOutput::SnapshotsRemoved(group)
             }
         };
         files.snapshots.has_step_in_flight = false;

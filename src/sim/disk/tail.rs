@@ -24,7 +24,7 @@ pub(super) struct LogTail {
 impl LogTail {
     /// Whether the bytes `from..to` of `segment` overlap a batch after `durable_upto`.
     pub(super) fn overlaps(&self, segment: SegmentId, from: u64, to: u64) -> bool {
-        self.ranges.iter().any(|&(its, begin, end)| its == segment && begin < to && from < end)
+        self.ranges.iter().any(|&(id, begin, end)| id == segment && begin < to && from < end)
     }
 }
 
@@ -74,14 +74,14 @@ impl CoreFiles {
 impl Disk {
     /// Whether a silent write fault is queued or not yet detectable. Write errors do not count: they end the process.
     pub fn has_pending_damage(&mut self) -> bool {
-        let harmed = |operation: &Operation| match operation {
-            Operation::Write(_, harm) => harm.is_some_and(WriteFault::is_silent),
+        let has_silent_fault = |operation: &Operation| match operation {
+            Operation::Write(_, fault) => fault.is_some_and(WriteFault::is_silent),
             _ => false,
         };
-        self.in_flight.values().any(|(_, operation)| harmed(operation))
+        self.in_flight.values().any(|(_, operation)| has_silent_fault(operation))
             || self.cores_mut().iter_mut().any(|core| {
                 core.prune_detectable_faults();
-                core.write_faults.iter().any(|harm| harm.is_silent())
+                core.write_faults.iter().any(|fault| fault.is_silent())
                     || !core.missing_writes.is_empty()
             })
     }

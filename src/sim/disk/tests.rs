@@ -11,7 +11,7 @@ use sunstar_reactor::Recovered;
 use sunstar_wal::{EntryRecord, Log, SegmentId};
 
 use super::*;
-use crate::shape::node_info;
+use crate::cluster_spec::node_info;
 
 const CORE: CoreId = CoreId(0);
 const GROUP: GroupId = GroupId(1);
@@ -116,19 +116,19 @@ impl Writer {
         self.now = end;
     }
 
-    fn handle_completion(&mut self, done: Output) {
+    fn handle_completion(&mut self, done: DiskOutput) {
         match done {
-            Output::LogWritten(write) => {
+            DiskOutput::LogWritten(write) => {
                 let durable = self.log.write_completed(write).0;
                 let upto = self.flushed.iter().filter(|(write, _)| write.0 <= durable);
                 self.durable_index =
                     upto.map(|(_, &index)| index).max().unwrap_or(self.durable_index);
             }
-            Output::SegmentReady(segment) => {
+            DiskOutput::SegmentReady(segment) => {
                 self.log.segment_ready(segment);
                 self.flush();
             }
-            Output::SegmentFailed(segment) => self.log.segment_failed(segment),
+            DiskOutput::SegmentFailed(segment) => self.log.segment_failed(segment),
             other => panic!("{other:?}"),
         }
     }
@@ -157,7 +157,7 @@ fn a_log_is_recovered_after_a_restart() {
     writer.disk.crash_process();
     let superblock = writer.disk.inspect().expect("undamaged").0;
     let start = writer.disk.start(&open_settings()).expect("undamaged");
-    assert_eq!((start.superblock, start.formatted), (superblock, false));
+    assert_eq!((start.superblock, start.was_blank), (superblock, false));
     let indices: Vec<Index> = (1..=201).map(Index).collect();
     assert_eq!(entry_indexes(&single_core_state(start)), indices);
 }
@@ -194,7 +194,7 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
 }
 
 /// Returns a writer that has completed `appends` appends, and whose log records all of them as durable.
-fn sealed_writer(seed: u64, appends: u32) -> Writer {
+fn durable_writer(seed: u64, appends: u32) -> Writer {
     let mut writer = writer_with_entry(seed);
     for _ in 0..appends {
         writer.append(700);
@@ -242,18 +242,18 @@ enum RecoveryOutcome {
 
 /// Runs `seeds` seeds, and asserts that each `wanted` result occurs.
 fn run_seeds(seeds: u64, wanted: &[RecoveryOutcome], mut run: impl FnMut(u64) -> RecoveryOutcome) {
-    let mut tally = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     for seed in 0..seeds {
-        *tally.entry(run(seed)).or_insert(0) += 1;
+        *counts.entry(run(seed)).or_insert(0) += 1;
     }
-    println!("{tally:?}");
-    assert!(wanted.iter().all(|found| tally.contains_key(found)), "{tally:?}");
+    println!("{counts:?}");
+    assert!(wanted.iter().all(|found| counts.contains_key(found)), "{counts:?}");
 }
 
 #[test]
 fn a_corrupt_byte_is_detected_anywhere() {
     run_seeds(300, &[RecoveryOutcome::Damaged, RecoveryOutcome::Refused], |seed| {
-        let mut writer = sealed_writer(seed, 30);
+        let mut writer = durable_writer(seed, 30);
         if seed % 2 == 0 {
             writer.append(200);
             writer.wait(LONG_WAIT);
@@ -266,20 +266,20 @@ fn a_corrupt_byte_is_detected_anywhere() {
 
 #[test]
 fn lost_and_misdirected_writes_are_never_silent() {
-    for harm in [WriteFault::Lost, WriteFault::Misdirected] {
+    for fault in [WriteFault::Lost, WriteFault::Misdirected] {
         let all = [RecoveryOutcome::Intact, RecoveryOutcome::Damaged];
         run_seeds(300, &all, |seed| {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut writer = sealed_writer(seed, random.u32(0..40));
-            writer.disk.fail_write(CORE, harm);
+            let mut writer = durable_writer(seed, random.u32(0..40));
+            writer.disk.fail_write(CORE, fault);
             assert!(writer.disk.has_pending_damage());
             for _ in 0..random.u32(1..8) {
                 writer.append(random.usize(0..9_000));
                 writer.wait(LONG_WAIT);
             }
             let pending = writer.disk.has_pending_damage();
-            let found = writer.assert_nothing_is_lost_silently(&format!("{seed}: {harm:?}"));
-            let may_be_damaged = !pending || harm == WriteFault::Misdirected;
+            let found = writer.assert_nothing_is_lost_silently(&format!("{seed}: {fault:?}"));
+            let may_be_damaged = !pending || fault == WriteFault::Misdirected;
             assert!(may_be_damaged || found == RecoveryOutcome::Intact, "{seed}");
             found
         });
@@ -289,8 +289,8 @@ fn lost_and_misdirected_writes_are_never_silent() {
 #[test]
 fn a_lost_tail_is_detected_also_after_a_core_count_change() {
     for seed in 0..40 {
-        let mut writer = sealed_writer(seed, 30);
-        writer.disk.mark_end(writer.now, CORE, writer.log.durable_data_batch());
+        let mut writer = durable_writer(seed, 30);
+        writer.disk.advance_end_mark(writer.now, CORE, writer.log.durable_data_batch());
         writer.wait(LONG_WAIT);
         writer.disk.crash_process();
         assert!(writer.disk.lose_tail(), "{seed}");
@@ -298,12 +298,12 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
         let start =
             writer.disk.start(&OpenSettings { cores, ..open_settings() }).expect("it starts");
         let home = &start.cores[usize::from(ShardMap::home_core(GROUP, cores).0)];
-        let doubt = home.log.groups.get(&GROUP).map(|group| group.loss_kind().is_some());
-        assert!(doubt.unwrap_or(home.log.has_unknown_loss), "{seed}");
+        let loss_detected = home.log.groups.get(&GROUP).map(|group| group.loss_kind().is_some());
+        assert!(loss_detected.unwrap_or(home.log.has_unknown_loss), "{seed}");
         assert!(entry_indexes(home).last() < Some(&writer.last_index), "{seed}");
     }
     assert!(
-        !blank_disk(1).lose_tail() && !sealed_writer(1, 3).disk.lose_tail(),
+        !blank_disk(1).lose_tail() && !durable_writer(1, 3).disk.lose_tail(),
         "nothing is marked"
     );
 }
@@ -312,7 +312,7 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
 #[test]
 fn an_undetectable_lost_write_is_restored() {
     run_seeds(300, &[RecoveryOutcome::Intact], |seed| {
-        let mut writer = sealed_writer(seed, 3);
+        let mut writer = durable_writer(seed, 3);
         writer.disk.fail_write(CORE, WriteFault::Lost);
         writer.append(500);
         assert!(writer.disk.has_pending_damage(), "the write is under way");
@@ -334,57 +334,57 @@ fn an_undetectable_lost_write_is_restored() {
 
 #[test]
 fn a_failed_write_is_fatal_and_may_be_partly_stored() {
-    let (mut there, mut not_there) = (0, 0);
+    let (mut stored, mut not_stored) = (0, 0);
     for seed in 0..60 {
-        let mut writer = sealed_writer(seed, 3);
+        let mut writer = durable_writer(seed, 3);
         let before = writer.last_index;
         writer.disk.fail_write(CORE, WriteFault::Failed);
         writer.append(5_000);
         writer.now = writer.disk.deadline().expect("a write is under way");
-        assert_eq!(writer.disk.poll(writer.now), Some((CORE, Output::WriteFailed)));
+        assert_eq!(writer.disk.poll(writer.now), Some((CORE, DiskOutput::WriteFailed)));
         let found = writer.restart().expect("torn, if anything");
         let last = entry_indexes(&found).last().copied();
         assert!(last == Some(before) || last == Some(writer.last_index), "{seed}: {last:?}");
-        there += u32::from(last == Some(writer.last_index));
-        not_there += u32::from(last == Some(before));
+        stored += u32::from(last == Some(writer.last_index));
+        not_stored += u32::from(last == Some(before));
     }
-    assert!(there > 0 && not_there > 30, "{there}, {not_there}");
+    assert!(stored > 0 && not_stored > 30, "{stored}, {not_stored}");
 }
 
 #[test]
 fn an_unreadable_block_fails_a_start_and_reads_as_empty() {
-    let mut writer = sealed_writer(1, 3);
+    let mut writer = durable_writer(1, 3);
     let file = FileName::Segment(SegmentId(0));
     writer.disk.make_unreadable(FilePosition { core: Some(CORE), file, offset: 4096 });
     let read = LogRead { read_id: 9, segment: SegmentId(0), offset: 4096, length: 4096 };
     writer.disk.read(writer.now, CORE, read);
     writer.now = writer.disk.deadline().expect("a read is under way");
     let done = writer.disk.poll(writer.now);
-    assert_eq!(done, Some((CORE, Output::LogRead { read: 9, bytes: Vec::new() })));
+    assert_eq!(done, Some((CORE, DiskOutput::LogRead { read: 9, bytes: Vec::new() })));
     let refusal = writer.restart().expect_err("a part of the log cannot be read");
     assert!(matches!(refusal, OpenError::Unreadable { .. }), "{refusal}");
     writer.disk.wipe();
-    assert!(writer.disk.start(&open_settings()).expect("a blank disk").formatted);
+    assert!(writer.disk.start(&open_settings()).expect("a blank disk").was_blank);
 }
 
 #[test]
 fn a_full_disk_creates_no_segment_until_space_is_freed() {
-    let mut writer = sealed_writer(1, 1);
+    let mut writer = durable_writer(1, 1);
     writer.disk.set_full(true);
     writer.disk.create_segment(writer.now, CORE, SegmentId(77));
     let now = writer.now + LONG_WAIT;
-    assert_eq!(writer.disk.poll(now), Some((CORE, Output::SegmentFailed(SegmentId(77)))));
+    assert_eq!(writer.disk.poll(now), Some((CORE, DiskOutput::SegmentFailed(SegmentId(77)))));
     writer.disk.set_full(false);
     writer.disk.create_segment(now, CORE, SegmentId(77));
     let now = now + LONG_WAIT;
     assert_eq!(writer.disk.poll(now + LONG_WAIT), None, "its name is not durable yet");
     let now = now + LONG_WAIT + LONG_WAIT;
-    assert_eq!(writer.disk.poll(now), Some((CORE, Output::SegmentReady(SegmentId(77)))));
+    assert_eq!(writer.disk.poll(now), Some((CORE, DiskOutput::SegmentReady(SegmentId(77)))));
 }
 
 #[test]
 fn a_stalled_disk_completes_nothing_and_a_slow_one_is_late() {
-    let mut writer = sealed_writer(1, 1);
+    let mut writer = durable_writer(1, 1);
     writer.append(10);
     let due = writer.disk.deadline().expect("a write is under way");
     writer.disk.set_stalled(true);
@@ -406,8 +406,9 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
         writer.append(9_000);
     }
     // Wait until the segment is renamed but the directory is not yet synced.
-    let named =
-        |disk: &Disk| disk.in_flight.values().any(|it| matches!(it.1, Operation::SyncName(_)));
+    let named = |disk: &Disk| {
+        disk.in_flight.values().any(|it| matches!(it.1, Operation::SyncSegmentName(_)))
+    };
     while !named(&writer.disk) {
         writer.wait(Micros(50));
     }
@@ -480,7 +481,7 @@ fn recover_entries(
 fn a_core_count_change_survives_a_crash_at_any_point() {
     let (mut old, mut new) = (0, 0);
     for seed in 0..60 {
-        let mut writer = sealed_writer(seed, 20);
+        let mut writer = durable_writer(seed, 20);
         let all: Vec<Index> = (1..=writer.last_index.0).map(Index).collect();
         writer.disk.crash_process();
         let mut disk = writer.disk;
@@ -505,7 +506,7 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
 
 #[test]
 fn write_errors_and_unused_cores_have_no_pending_damage() {
-    let mut writer = sealed_writer(1, 1);
+    let mut writer = durable_writer(1, 1);
     assert!(writer.disk.fail_write(CORE, WriteFault::Failed) && !writer.disk.has_pending_damage());
     let mut disk = blank_disk(1);
     disk.start(&open_settings()).expect("blank");

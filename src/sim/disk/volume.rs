@@ -29,7 +29,7 @@ pub enum FileName {
 
 /// A name in the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
+pub(super) struct DirEntry {
     pub(super) name: FileName,
     /// Whether this is the temporary name used while the file is written.
     pub(super) temporary: bool,
@@ -43,7 +43,7 @@ pub(super) struct FileId(u64);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Volume {
     /// The directory entries, including unsynced changes.
-    entries: VecMap<Entry, FileId>,
+    entries: VecMap<DirEntry, FileId>,
     /// All files that have a name, or that a power loss could give back their name.
     files: VecMap<FileId, FileContents>,
     /// Changes of names since the last sync, oldest first.
@@ -52,7 +52,7 @@ pub(super) struct Volume {
 }
 
 /// The undo record of one directory change: the affected entries with their previous files.
-type UndoRecord = Vec<(Entry, Option<FileId>)>;
+type UndoRecord = Vec<(DirEntry, Option<FileId>)>;
 
 /// The amount of data destroyed by a power loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,18 +64,18 @@ pub struct PowerLossDamage {
 }
 
 impl FileName {
-    pub(super) fn final_entry(self) -> Entry {
-        Entry { name: self, temporary: false }
+    pub(super) fn final_entry(self) -> DirEntry {
+        DirEntry { name: self, temporary: false }
     }
 
-    pub(super) fn temporary_entry(self) -> Entry {
-        Entry { name: self, temporary: true }
+    pub(super) fn temporary_entry(self) -> DirEntry {
+        DirEntry { name: self, temporary: true }
     }
 }
 
 impl Volume {
     /// Creates a file with `contents`, replacing any file of that name.
-    pub(super) fn create(&mut self, entry: Entry, contents: FileContents) -> FileId {
+    pub(super) fn create(&mut self, entry: DirEntry, contents: FileContents) -> FileId {
         let id = FileId(self.next_file_id);
         self.next_file_id += 1;
         self.files.insert(id, contents);
@@ -87,14 +87,14 @@ impl Volume {
     ///
     /// # Panics
     /// If there is no such file.
-    pub(super) fn rename(&mut self, from: Entry, to: Entry) {
+    pub(super) fn rename(&mut self, from: DirEntry, to: DirEntry) {
         let id = self.entries.get(&from).copied();
         assert!(id.is_some(), "there is no {from:?}");
         self.update_entries(&[(from, None), (to, id)]);
     }
 
     /// Removes a file, and returns whether it existed.
-    pub(super) fn remove(&mut self, entry: Entry) -> bool {
+    pub(super) fn remove(&mut self, entry: DirEntry) -> bool {
         let known = self.entries.contains_key(&entry);
         if known {
             self.update_entries(&[(entry, None)]);
@@ -139,9 +139,9 @@ impl Volume {
     }
 
     pub(super) fn remove_temporary(&mut self) {
-        let doomed: Vec<Entry> =
+        let temporary: Vec<DirEntry> =
             self.entries.keys().filter(|entry| entry.temporary).copied().collect();
-        for entry in doomed {
+        for entry in temporary {
             self.remove(entry);
         }
     }
@@ -161,7 +161,7 @@ impl Volume {
         PowerLossDamage { directory_changes, sectors }
     }
 
-    fn update_entries(&mut self, to: &[(Entry, Option<FileId>)]) {
+    fn update_entries(&mut self, to: &[(DirEntry, Option<FileId>)]) {
         let before = to.iter().map(|(entry, _)| (*entry, self.entries.get(entry).copied()));
         self.unsynced_changes.push(before.collect());
         for &(entry, id) in to {
@@ -169,7 +169,7 @@ impl Volume {
         }
     }
 
-    fn set_entry(&mut self, entry: Entry, id: Option<FileId>) {
+    fn set_entry(&mut self, entry: DirEntry, id: Option<FileId>) {
         match id {
             Some(id) => self.entries.insert(entry, id),
             None => self.entries.remove(&entry),

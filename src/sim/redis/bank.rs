@@ -24,7 +24,7 @@ use fastrand::Rng;
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 
-use self::operations::{Activity, ELEMENT_COUNT, Expected, KeyPrefixes, RoundKind};
+use self::operations::{Activity, ELEMENT_COUNT, ExpectedReply, KeyPrefixes, RoundKind};
 use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
@@ -59,7 +59,7 @@ struct BankClient {
     id: u64,
     random: Rng,
     sender: RetryingSender,
-    expected: Expected,
+    expected: ExpectedReply,
     /// The operation to send immediately, as a follow-up to the last reply.
     follow_up: Option<Activity>,
     /// The numbers of the client's acknowledged transactions and single-slot writes.
@@ -83,7 +83,7 @@ impl Bank {
             id,
             random: random.fork(),
             sender: RetryingSender::new(id, random.fork()),
-            expected: Expected::ListElement,
+            expected: ExpectedReply::ListElement,
             follow_up: None,
             acked_writes: [0; 2],
             idle_until: Time(0),
@@ -133,13 +133,13 @@ impl Bank {
     pub(crate) fn handle(
         &mut self,
         number: u64,
-        happened: &ClientEvent,
+        client_event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
         let caller = &mut self.clients[at].sender;
-        let Some(reply) = caller.handle(happened, world, ledger) else { return Ok(()) };
+        let Some(reply) = caller.handle(client_event, world, observed) else { return Ok(()) };
         let (command, began) = caller.command.take().expect("it was answered");
         if matches!(&reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)))
         {
@@ -151,7 +151,7 @@ impl Bank {
             let detail = format!("{command}: {reply:?}, not {expected:?} after {counts:?}");
             return Err(("a transaction across groups has a wrong reply", detail));
         };
-        ledger.count(event);
+        observed.count(event);
         Ok(())
     }
 
@@ -162,7 +162,7 @@ impl Bank {
             return client.follow_up.take();
         }
         let number = now.0 / period_us;
-        let rush = RoundKind::choose(&mut Rng::with_seed(self.seed ^ number));
+        let round_kind = RoundKind::choose(&mut Rng::with_seed(self.seed ^ number));
         if !self.is_initialized || client.random.u8(..COMMANDS_PER_ROUND) == 0 {
             client.idle_until = Time((number + 1) * period_us);
         }
@@ -170,34 +170,41 @@ impl Bank {
             return (at == 0).then_some(Activity::Initialize);
         }
         // Whole-keyspace commands need a high work limit, and take too long with tiny time slices.
-        let limits = world.shape.limits;
+        let limits = world.spec.limits;
         let may_use_all = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
-        Some(rush.pick_next(at, may_use_all, &mut client.random))
+        Some(round_kind.pick_next(at, may_use_all, &mut client.random))
     }
 
     fn start_operation(&mut self, at: usize, activity: Activity, now: Time) {
         let expected = match activity {
-            Activity::Initialize => Expected::Initialized,
-            Activity::Audit => Expected::AuditTotals,
+            Activity::Initialize => ExpectedReply::Initialized,
+            Activity::Audit => ExpectedReply::AuditTotals,
             Activity::ReadAccounts => {
-                Expected::Balances(self.clients.iter().map(|it| it.acked_writes[0]).collect())
+                ExpectedReply::Balances(self.clients.iter().map(|it| it.acked_writes[0]).collect())
             }
-            Activity::Transfer(..) | Activity::RenewMarkers => Expected::NextWriteCount(0),
-            Activity::MoveListElement(..) => Expected::ListElement,
-            Activity::SingleSlotWrite => Expected::NextWriteCount(1),
-            Activity::IncrementCounter(..) => Expected::CounterAbove(self.highest_counter_value()),
-            Activity::ReadCounter(..) => Expected::CounterAtLeast(self.highest_counter_value()),
+            Activity::Transfer(..) | Activity::RewriteMarkerKeys => {
+                ExpectedReply::NextWriteCount(0)
+            }
+            Activity::MoveListElement(..) => ExpectedReply::ListElement,
+            Activity::SingleSlotWrite => ExpectedReply::NextWriteCount(1),
+            Activity::IncrementCounter(..) => {
+                ExpectedReply::CounterAbove(self.highest_counter_value())
+            }
+            Activity::ReadCounter(..) => {
+                ExpectedReply::CounterAtLeast(self.highest_counter_value())
+            }
             Activity::MoveKey(..)
             | Activity::FindMovingKey(..)
-            | Activity::ScanForMovingKey(..) => Expected::OneKeyFound,
-            Activity::SetExpiring(place, _) => Expected::TtlSet(place),
-            Activity::Persist(place) => Expected::PersistResult(place),
-            Activity::CheckPersisted(_, is_there) => Expected::KeyExists(is_there),
+            | Activity::ScanForMovingKey(..) => ExpectedReply::OneKeyFound,
+            Activity::SetExpiring(place, _) => ExpectedReply::TtlSet(place),
+            Activity::Persist(place) => ExpectedReply::PersistResult(place),
+            Activity::CheckPersisted(_, exists) => ExpectedReply::KeyExists(exists),
         };
-        let (command, is_bare) = (self.key_prefixes.command(activity, at), activity.omits_once());
+        let (command, without_once) =
+            (self.key_prefixes.command(activity, at), activity.omits_once());
         let client = &mut self.clients[at];
         client.expected = expected;
-        client.sender.submit(command, is_bare, now);
+        client.sender.submit(command, without_once, now);
     }
 
     fn highest_counter_value(&self) -> i64 {
@@ -208,55 +215,55 @@ impl Bank {
     fn check_reply(&mut self, at: usize, reply: &Reply) -> Option<&'static str> {
         let client = &mut self.clients[at];
         match (&client.expected, reply) {
-            (Expected::Initialized, Reply::Null) => {
+            (ExpectedReply::Initialized, Reply::Null) => {
                 self.is_initialized = true;
                 Some("bank opened")
             }
-            (&Expected::NextWriteCount(which), &Reply::Integer(count)) => {
+            (&ExpectedReply::NextWriteCount(which), &Reply::Integer(count)) => {
                 (count == client.acked_writes[which] + 1).then(|| {
                     client.acked_writes[which] = count;
                     ["transfer across slots", "write beside transfers"][which]
                 })
             }
-            (Expected::ListElement, Reply::Bulk(_) | Reply::Null) => {
+            (ExpectedReply::ListElement, Reply::Bulk(_) | Reply::Null) => {
                 Some("element moved across slots")
             }
-            (Expected::Balances(told), Reply::Array(values)) => {
-                are_balanced(values, told).then_some("read across slots")
+            (ExpectedReply::Balances(acked), Reply::Array(values)) => {
+                are_balanced(values, acked).then_some("read across slots")
             }
-            (Expected::AuditTotals, Reply::Array(sums)) => {
+            (ExpectedReply::AuditTotals, Reply::Array(sums)) => {
                 let is_right =
                     *sums == [0, ELEMENT_COUNT, ELEMENT_COUNT, ELEMENT_COUNT].map(Reply::Integer);
                 is_right.then_some("audit across slots")
             }
-            (&Expected::CounterAbove(last), &Reply::Integer(ticket)) => {
+            (&ExpectedReply::CounterAbove(last), &Reply::Integer(ticket)) => {
                 (ticket > last && self.counter_values.insert(ticket)).then_some("ticket drawn")
             }
-            (&Expected::CounterAtLeast(last), Reply::Bulk(_) | Reply::Null) => {
+            (&ExpectedReply::CounterAtLeast(last), Reply::Bulk(_) | Reply::Null) => {
                 (parse_number(reply) >= last).then_some("tickets read")
             }
-            (Expected::OneKeyFound, Reply::Integer(1)) => Some("baton found"),
-            (&Expected::TtlSet(place), Reply::Simple(_)) => {
+            (ExpectedReply::OneKeyFound, Reply::Integer(1)) => Some("baton found"),
+            (&ExpectedReply::TtlSet(place), Reply::Simple(_)) => {
                 client.follow_up = Some(Activity::Persist(place));
                 Some("loan made")
             }
-            (&Expected::PersistResult(place), &Reply::Integer(kept @ (0 | 1))) => {
+            (&ExpectedReply::PersistResult(place), &Reply::Integer(kept @ (0 | 1))) => {
                 client.follow_up = Some(Activity::CheckPersisted(place, kept == 1));
                 Some(if kept == 1 { "loan kept" } else { "loan expired" })
             }
-            (&Expected::KeyExists(is_there), &Reply::Integer(found)) => {
-                (found == i64::from(is_there)).then_some("loan checked")
+            (&ExpectedReply::KeyExists(exists), &Reply::Integer(found)) => {
+                (found == i64::from(exists)).then_some("loan checked")
             }
             _ => None,
         }
     }
 }
 
-fn are_balanced(values: &[Reply], told: &[i64]) -> bool {
-    let (accounts, counts) = values.split_at(values.len().saturating_sub(told.len()));
+fn are_balanced(values: &[Reply], acked: &[i64]) -> bool {
+    let (accounts, counts) = values.split_at(values.len().saturating_sub(acked.len()));
     accounts.iter().map(parse_number).sum::<i64>() == 0
-        && counts.len() == told.len()
-        && counts.iter().map(parse_number).zip(told).all(|(count, told)| count >= *told)
+        && counts.len() == acked.len()
+        && counts.iter().map(parse_number).zip(acked).all(|(count, acked)| count >= *acked)
 }
 
 fn parse_number(value: &Reply) -> i64 {

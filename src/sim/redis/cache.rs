@@ -64,10 +64,10 @@ impl Cache {
     }
 
     /// Advances the check for lost invalidations. Returns whether to send a `PING`.
-    pub(super) fn audit(&mut self, node: NodeId, world: &World, ledger: &Observations) -> bool {
+    pub(super) fn audit(&mut self, node: NodeId, world: &World, observed: &Observations) -> bool {
         if let AuditPhase::Idle = self.audit {
             for (key, copy) in &mut self.values {
-                copy.is_stale = ledger.has_changed(key, copy.length, copy.received_at);
+                copy.is_stale = observed.has_changed(key, copy.length, copy.received_at);
             }
             if self.values.values().any(|copy| copy.is_stale) {
                 self.audit = AuditPhase::CatchingUp(world.invariants.visible_index.clone());

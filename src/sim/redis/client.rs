@@ -8,7 +8,7 @@ use sunstar_history::{Begun, Operation, Outcome, Record};
 use super::cache::Cache;
 use super::connection::{Connection, PendingReply};
 use super::observations::Observations;
-use super::request::{Form, Request, encode_command, is_refusal};
+use super::request::{Request, RequestMode, encode_command, is_refusal};
 use crate::client::{LOCAL_ID_BITS, Records};
 use crate::environment::flip_bit;
 use crate::packet::Port;
@@ -68,19 +68,19 @@ impl RedisClient {
     /// Queues one operation, or several as a transaction.
     pub(crate) fn submit(&mut self, mut operations: Vec<(Vec<u8>, Operation)>, now: Time) {
         let form = match (&operations[..], &mut self.session) {
-            ([(_, Operation::CompareAndSet { .. })], _) => Form::Watch,
+            ([(_, Operation::CompareAndSet { .. })], _) => RequestMode::Watch,
             ([(_, operation)], Some((session, sequence)))
                 if !operation.is_read() && self.random.u32(..3) == 0 =>
             {
                 *sequence += 1;
-                Form::ExactlyOnce(session.clone(), *sequence)
+                RequestMode::ExactlyOnce(session.clone(), *sequence)
             }
-            ([_], _) => Form::Plain,
+            ([_], _) => RequestMode::Plain,
             _ => {
                 operations.retain(|(_, it)| {
                     !matches!(it, Operation::Compare { .. } | Operation::CompareAndSet { .. })
                 });
-                Form::Transaction
+                RequestMode::Transaction
             }
         };
         let begun = |(key, operation)| Begun { client: self.id, key, operation, invoked: now };
@@ -94,15 +94,15 @@ impl RedisClient {
     /// Sends the requests that are due, and sets the timer. Starts new pipelines only if a workload is given.
     pub(crate) fn poll(
         &mut self,
-        habits: Option<&Workload>,
+        workload: Option<&Workload>,
         world: &mut World,
-        ledger: &Observations,
+        observed: &Observations,
     ) {
         let now = world.now();
-        let habits =
-            habits.filter(|it| now >= self.idle_until && self.pending_count() < it.outstanding_max);
-        if let Some(habits) = habits {
-            self.begin_pipeline(habits, world);
+        let workload = workload
+            .filter(|it| now >= self.idle_until && self.pending_count() < it.outstanding_max);
+        if let Some(workload) = workload {
+            self.begin_pipeline(workload, world);
         }
         for request in self.backlog.extract_if(.., |it| it.due_at <= now).collect::<Vec<_>>() {
             self.dispatch(request, world);
@@ -110,15 +110,15 @@ impl RedisClient {
         let mut lost = Vec::new();
         for (&node, connection) in &mut self.connections {
             if let Some(mut request) = connection.pending_cas.take_if(|it| it.due_at <= now) {
-                (request.form, request.commands[0].invoked) = (Form::ExecAfterWatch, now);
+                (request.form, request.commands[0].invoked) = (RequestMode::ExecAfterWatch, now);
                 connection.send(request);
             }
-            if connection.cache.as_mut().is_some_and(|cache| cache.audit(node, world, ledger)) {
+            if connection.cache.as_mut().is_some_and(|cache| cache.audit(node, world, observed)) {
                 connection.queue_command("PING", PendingReply::Pong);
             }
             let sends = connection.flush(world);
             let is_gone = connection.is_node_retired(world);
-            if is_gone || sends && habits.is_some() && self.random.u32(..FAULT_ONE_IN) == 0 {
+            if is_gone || sends && workload.is_some() && self.random.u32(..FAULT_ONE_IN) == 0 {
                 lost.push(node);
             }
         }
@@ -134,20 +134,19 @@ impl RedisClient {
 
     pub(crate) fn handle(
         &mut self,
-        happened: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Result<(), Violation> {
-        let found =
-            self.connections.iter_mut().find(|(_, it)| Some(it.id) == happened.connection());
+        let found = self.connections.iter_mut().find(|(_, it)| Some(it.id) == event.connection());
         let Some((&node, connection)) = found else { return Ok(()) };
         let now = world.now();
-        match happened {
+        match event {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
                 connection.receive(bytes, world);
-                while let Some((awaited, replies)) = self.connection(node).poll(ledger) {
-                    self.handle_replies(node, now, awaited, &replies, ledger)?;
+                while let Some((awaited, replies)) = self.connection(node).poll(observed) {
+                    self.handle_replies(node, now, awaited, &replies, observed)?;
                 }
             }
             ClientEvent::Closed { .. } => self.disconnect(node, world),
@@ -156,13 +155,13 @@ impl RedisClient {
         Ok(())
     }
 
-    fn begin_pipeline(&mut self, habits: &Workload, world: &mut World) {
+    fn begin_pipeline(&mut self, workload: &Workload, world: &mut World) {
         let home = self.default_node(world);
         if self.session.is_none() {
             self.connect(home, world).queue_command("SESSION OPEN", PendingReply::Session);
         }
-        for _ in 0..self.random.usize(1..=habits.outstanding_max) {
-            let operations = self.generator.generate(habits);
+        for _ in 0..self.random.usize(1..=workload.outstanding_max) {
+            let operations = self.generator.generate(workload);
             // Skip reads of cached keys: a new read would hide that the node has stopped tracking the key.
             let mut caches = self.connections.values().filter_map(|it| it.cache.as_ref());
             if !matches!(&operations[..], [(key, Operation::Get)] if caches.any(|it| it.contains(key)))
@@ -177,7 +176,7 @@ impl RedisClient {
         let pause = if self.random.u32(..3) == 0 {
             self.random.u64(..2_000)
         } else {
-            self.generator.pause_us(habits)
+            self.generator.pause_us(workload)
         };
         self.idle_until = world.now() + Micros(pause + 1);
     }
@@ -191,7 +190,7 @@ impl RedisClient {
         flip_bit(&mut bytes, &mut self.random);
         self.last_connection.0 += 1;
         world.connect(self.last_connection, &Port::Redis.address(node));
-        world.send_intact(self.last_connection, &bytes);
+        world.send_uncorrupted(self.last_connection, &bytes);
         world.close(self.last_connection);
     }
 
@@ -199,7 +198,9 @@ impl RedisClient {
         let node =
             self.routes.get(&request.slot()).copied().unwrap_or_else(|| self.default_node(world));
         let connection = self.connect(node, world);
-        if matches!(request.form, Form::Watch | Form::Transaction) && connection.is_watching() {
+        if matches!(request.form, RequestMode::Watch | RequestMode::Transaction)
+            && connection.is_watching()
+        {
             return self.backlog.push(request);
         }
         // In cluster version 1, `WATCH` misses a key that is created and deleted again, so only the write is checked.
@@ -222,11 +223,11 @@ impl RedisClient {
         now: Time,
         awaited: PendingReply,
         replies: &[Reply],
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Result<(), Violation> {
         match (awaited, replies) {
             (PendingReply::Request(request), _) => {
-                return self.complete_request(node, now, request, replies, ledger);
+                return self.complete_request(node, now, request, replies, observed);
             }
             (PendingReply::Session, [Reply::Bulk(session)]) => {
                 _ = self.session.get_or_insert((session.clone(), 0));
@@ -248,31 +249,31 @@ impl RedisClient {
         now: Time,
         mut request: Request,
         replies: &[Reply],
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Result<(), Violation> {
         let unfit = |request: &Request| {
             let detail = format!("{request:?}: {replies:?}");
             ("a Redis command has a reply that does not fit it", detail)
         };
         match (&request.form, replies) {
-            (Form::Watch, [Reply::Error(error), _]) | (_, [.., Reply::Error(error)]) => {
+            (RequestMode::Watch, [Reply::Error(error), _]) | (_, [.., Reply::Error(error)]) => {
                 let is_uncertain = error.starts_with("UNCERTAIN") && !request.is_read();
                 if !is_uncertain && !is_refusal(error) {
                     return Err(unfit(&request));
                 }
-                if request.form == Form::Watch {
+                if request.form == RequestMode::Watch {
                     self.connection(node).queue_command("UNWATCH", PendingReply::Ignored);
                 }
                 if let Some(moved) = error.strip_prefix(&format!("MOVED {} ", request.slot())) {
                     let Some((to, Port::Redis)) = Port::resolve(moved) else {
                         return Err(unfit(&request));
                     };
-                    ledger.count("moved");
+                    observed.count("moved");
                     self.routes.insert(request.slot(), to);
                 }
                 self.retry(request, is_uncertain, error, now);
             }
-            (Form::Watch, [Reply::Simple(_), held @ (Reply::Bulk(_) | Reply::Null)]) => {
+            (RequestMode::Watch, [Reply::Simple(_), held @ (Reply::Bulk(_) | Reply::Null)]) => {
                 if let Operation::CompareAndSet { expected, .. } =
                     &mut request.commands[0].operation
                 {
@@ -282,16 +283,16 @@ impl RedisClient {
                 request.due_at = now + Micros(1 << self.random.u32(8..21));
                 self.connection(node).pending_cas = Some(request);
             }
-            (Form::ExecAfterWatch, [.., Reply::Null]) => {
-                ledger.count("aborted");
+            (RequestMode::ExecAfterWatch, [.., Reply::Null]) => {
+                observed.count("aborted");
                 self.record_failure(request, "a watched key changed", now);
             }
             _ => {
                 let answers = replies.last().and_then(|reply| request.decode_answers(reply));
                 let answers = answers.ok_or_else(|| unfit(&request))?;
-                ledger.count(match request.form {
-                    Form::ExecAfterWatch => "committed",
-                    Form::ExactlyOnce(..) if request.may_have_run => "repeated",
+                observed.count(match request.form {
+                    RequestMode::ExecAfterWatch => "committed",
+                    RequestMode::ExactlyOnce(..) if request.may_have_run => "repeated",
                     _ => "applied",
                 });
                 for (command, answer) in request.commands.into_iter().zip(answers) {
@@ -303,7 +304,7 @@ impl RedisClient {
                         cache.insert(&command.key, answer.value.as_ref().map_or(0, Vec::len), now);
                     }
                     let record = history_record(command, Outcome::Applied(answer), now);
-                    ledger.record(&record, (!request.may_have_run).then_some(connection.id));
+                    observed.record(&record, (!request.may_have_run).then_some(connection.id));
                     self.records.push(record);
                 }
             }
@@ -313,11 +314,12 @@ impl RedisClient {
 
     /// Sends a request again later, if that is safe.
     fn retry(&mut self, mut request: Request, may_have_run: bool, reason: &str, now: Time) {
-        request.may_have_run |= may_have_run && !request.is_read() && request.form != Form::Watch;
+        request.may_have_run |=
+            may_have_run && !request.is_read() && request.form != RequestMode::Watch;
         request.attempts += 1;
         let is_safe = match request.form {
-            Form::ExactlyOnce(..) => true,
-            Form::ExecAfterWatch => false,
+            RequestMode::ExactlyOnce(..) => true,
+            RequestMode::ExecAfterWatch => false,
             _ => !request.may_have_run,
         };
         if !is_safe || request.attempts == ATTEMPTS_MAX {

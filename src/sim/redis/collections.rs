@@ -62,7 +62,7 @@ impl CollectionClients {
                 id,
                 random: random.fork(),
                 sender: RetryingSender::new(id, random.fork()),
-                model: CollectionModel::new(key, world.shape.limits.reply_max, random),
+                model: CollectionModel::new(key, world.spec.limits.reply_max, random),
                 is_producer: key == PER_CLIENT_KEYS[0],
                 blocks_without_once,
                 final_commands: VecDeque::new(),
@@ -83,29 +83,29 @@ impl CollectionClients {
     pub(crate) fn handle(
         &mut self,
         number: u64,
-        happened: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Result<(), Violation> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
-        let Some(reply) = client.sender.handle(happened, world, ledger) else { return Ok(()) };
+        let Some(reply) = client.sender.handle(event, world, observed) else { return Ok(()) };
         let (command, began) = client.sender.command.take().expect("it was answered");
         if let Some(key) = queue_of(&command) {
             self.queues.entry(key).or_default().unanswered_pops +=
                 client.sender.unanswered_attempts;
         }
         match &reply {
-            // The group has not been upgraded yet.
+            // Ignore the error: the group's cluster version does not support the command yet.
             Reply::Error(error) if error.starts_with("ERR unknown command") => return Ok(()),
             Reply::Error(error) => {
                 return Err(("a command on a collection fails", format!("{command}: {error}")));
             }
-            _ => ledger.count("collection"),
+            _ => observed.count("collection"),
         }
-        let (told, span) = (numbers_in_reply(&reply), began..world.now());
+        let (actual, span) = (numbers_in_reply(&reply), began..world.now());
         let Some(key) = queue_of(&command) else {
-            return client.model.apply(&command, told.clone()).map_err(|expected| {
-                let detail = format!("{command}: {told:?}, not {expected:?}");
+            return client.model.apply(&command, actual.clone()).map_err(|expected| {
+                let detail = format!("{command}: {actual:?}, not {expected:?}");
                 ("a collection differs from its model", detail)
             });
         };
@@ -113,14 +113,14 @@ impl CollectionClients {
         if !command.contains("POP") {
             let element = command.rsplit(' ').next().and_then(|word| word.parse().ok());
             queue.pushes.insert(element.expect("it ends in the element"), span);
-        } else if let Some(first) = told.first() {
+        } else if let Some(first) = actual.first() {
             if queue.pushes.get(first).is_none_or(|push| push.start > began)
                 && command.starts_with('B')
             {
-                ledger.count("woken");
+                observed.count("woken");
             }
             // A sorted set's reply has each element twice: as member and as score.
-            let elements = told.iter().step_by(if key == LIST_QUEUE { 1 } else { 2 });
+            let elements = actual.iter().step_by(if key == LIST_QUEUE { 1 } else { 2 });
             queue.pops.extend(elements.map(|&element| (Some(element), span.clone())));
         } else {
             queue.pops.push((None, span));
@@ -137,9 +137,9 @@ impl CollectionClients {
         let pops =
             self.clients.values().filter_map(Client::command).filter(|it| it.contains("POP"));
         for key in pops.filter_map(|pop| queue_of(pop)).collect::<Vec<_>>() {
-            let feeder = self.clients.values_mut().next().expect("there are clients");
-            let push = feeder.push_command(key);
-            feeder.final_commands.push_back(push);
+            let producer = self.clients.values_mut().next().expect("there are clients");
+            let push = producer.push_command(key);
+            producer.final_commands.push_back(push);
         }
     }
 
@@ -174,8 +174,8 @@ impl Client {
                 self.sender.submit(command, false, now);
             } else if let Some(pause_us) = pause_us.filter(|_| self.idle_until <= now) {
                 let command = self.random_command();
-                let is_bare = self.blocks_without_once && command.starts_with('B');
-                self.sender.submit(command, is_bare, now);
+                let without_once = self.blocks_without_once && command.starts_with('B');
+                self.sender.submit(command, without_once, now);
                 self.idle_until = now + Micros(self.random.u64(1..=2 * pause_us));
             }
         }

@@ -8,7 +8,7 @@ use sunstar_wire::resp::{ReadError, Reader, Token};
 
 use super::cache::Cache;
 use super::observations::Observations;
-use super::request::{Form, Request, encode_command};
+use super::request::{Request, RequestMode, encode_command};
 use crate::node::Membership;
 use crate::packet::Port;
 use crate::world::World;
@@ -69,7 +69,7 @@ impl Connection {
             let (id, node, now) = (self.id, self.node, world.now());
             let bytes = std::mem::take(&mut self.output);
             world.env.trace.log(now, || format!("Redis {id} to {node}: {}", bytes.escape_ascii()));
-            world.send_intact(id, &bytes);
+            world.send_uncorrupted(id, &bytes);
         }
         sends
     }
@@ -84,7 +84,7 @@ impl Connection {
     pub(super) fn is_watching(&self) -> bool {
         self.pending_cas.is_some()
             || self.pending_replies.iter().any(|(it, _)| {
-                matches!(it, PendingReply::Request(Request { form: Form::Watch, .. }))
+                matches!(it, PendingReply::Request(Request { form: RequestMode::Watch, .. }))
             })
     }
 
@@ -92,14 +92,17 @@ impl Connection {
     ///
     /// # Panics
     /// If the node sends invalid RESP or an unsolicited reply.
-    pub(super) fn poll(&mut self, ledger: &mut Observations) -> Option<(PendingReply, Vec<Reply>)> {
+    pub(super) fn poll(
+        &mut self,
+        observed: &mut Observations,
+    ) -> Option<(PendingReply, Vec<Reply>)> {
         loop {
             let mut reader = Reader::new(&self.input);
             let reply = parse_reply(&mut reader)?;
             let (is_push, length) = (self.input[0] == b'>', reader.position());
             self.input.drain(..length);
             if let (true, Reply::Array(message)) = (is_push, &reply) {
-                ledger.count("invalidation");
+                observed.count("invalidation");
                 if let Some(cache) = &mut self.cache {
                     cache.invalidate(&message[1]);
                 }

@@ -51,44 +51,44 @@ impl HalfCloseClients {
         for command in commands {
             connection.queue_command(command, PendingReply::Ignored);
         }
-        let visit = OneShotConnection { connection, closes_on_connect, ..Default::default() };
-        self.connections.insert(id, visit);
+        let one_shot = OneShotConnection { connection, closes_on_connect, ..Default::default() };
+        self.connections.insert(id, one_shot);
         id
     }
 
     /// Handles an event, and returns whether it belonged to a half-closing client.
     pub(crate) fn handle(
         &mut self,
-        happened: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> bool {
-        let Some(visit) = happened.connection().and_then(|id| self.connections.get_mut(&id)) else {
+        let Some(one_shot) = event.connection().and_then(|id| self.connections.get_mut(&id)) else {
             return false;
         };
-        let connection = &mut visit.connection;
-        match happened {
+        let connection = &mut one_shot.connection;
+        match event {
             ClientEvent::Connected { .. } => {
                 connection.is_established = true;
                 connection.flush(world);
-                if visit.closes_on_connect {
-                    world.close_sending(connection.id);
+                if one_shot.closes_on_connect {
+                    world.half_close(connection.id);
                 }
             }
             ClientEvent::Received { bytes, .. } => {
                 connection.receive(bytes, world);
-                while let Some((_, replies)) = connection.poll(ledger) {
-                    visit.replies.extend(replies);
+                while let Some((_, replies)) = connection.poll(observed) {
+                    one_shot.replies.extend(replies);
                 }
-                if let Some(Reply::Error(error)) = visit.replies.last()
+                if let Some(Reply::Error(error)) = one_shot.replies.last()
                     && let Some((node, _)) = error.rsplit(' ').next().and_then(Port::resolve)
                 {
                     self.node = node;
                 }
             }
             ClientEvent::Closed { .. } => {
-                ledger.count("half-closed");
-                visit.is_closed = true;
+                observed.count("half-closed");
+                one_shot.is_closed = true;
             }
             ClientEvent::Timer { .. } => {}
         }
@@ -97,19 +97,22 @@ impl HalfCloseClients {
 
     /// Sends further commands, and closes the sending half.
     pub(crate) fn half_close(&mut self, id: ConnectionId, commands: &[String], world: &mut World) {
-        let visit = self.connections.get_mut(&id).expect("it was begun");
+        let one_shot = self.connections.get_mut(&id).expect("it was begun");
         for command in commands {
-            visit.connection.queue_command(command, PendingReply::Ignored);
+            one_shot.connection.queue_command(command, PendingReply::Ignored);
         }
-        visit.closes_on_connect = true;
-        if visit.connection.is_established {
-            visit.connection.flush(world);
-            world.close_sending(id);
+        one_shot.closes_on_connect = true;
+        if one_shot.connection.is_established {
+            one_shot.connection.flush(world);
+            world.half_close(id);
         }
     }
 
     /// Returns all replies of a connection, once the node has closed it.
     pub(crate) fn replies(&self, id: ConnectionId) -> Option<&[Reply]> {
-        self.connections.get(&id).filter(|visit| visit.is_closed).map(|visit| &visit.replies[..])
+        self.connections
+            .get(&id)
+            .filter(|one_shot| one_shot.is_closed)
+            .map(|one_shot| &one_shot.replies[..])
     }
 }

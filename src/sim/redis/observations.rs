@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_history::{Operation, Record};
 
-use super::order::{OrderKey, Pipelines};
+use super::order::{OrderKey, PipelineOrders};
 use crate::workload::LIST_PREFIX;
 
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
-    pub(crate) pipelines: Pipelines,
+    pub(crate) pipelines: PipelineOrders,
     /// Counts of notable events, which show that the checks were exercised.
     pub(crate) event_counts: BTreeMap<&'static str, u64>,
     /// The greatest observed length of each list.

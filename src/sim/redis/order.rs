@@ -9,7 +9,7 @@ use sunstar_base::{ConnectionId, Slot};
 
 /// The answered commands on lists, in the order in which each connection sent them.
 #[derive(Debug, Default)]
-pub(crate) struct Pipelines(BTreeMap<(ConnectionId, Slot), VecDeque<(String, OrderKey)>>);
+pub(crate) struct PipelineOrders(BTreeMap<(ConnectionId, Slot), VecDeque<(String, OrderKey)>>);
 
 /// A command's position in the order of all commands on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +19,7 @@ pub(super) struct OrderKey {
     pub(super) is_read: bool,
 }
 
-impl Pipelines {
+impl PipelineOrders {
     pub(super) fn push(&mut self, connection: ConnectionId, key: &[u8], rank: OrderKey) {
         let pipeline = self.0.entry((connection, Slot::of_key(key))).or_default();
         pipeline.push_back((key.escape_ascii().to_string(), rank));
@@ -51,9 +51,9 @@ impl Pipelines {
 mod tests {
     use super::*;
 
-    /// Each command is `r` or `w`, a key, and the length that it saw or left.
+    /// Checks pipelines whose commands are written as `r` (read) or `w` (write), a key, and the resulting list length.
     fn is_in_order(all: &[&str]) -> bool {
-        let mut pipelines = Pipelines::default();
+        let mut pipelines = PipelineOrders::default();
         for (connection, commands) in (0..).map(ConnectionId).zip(all) {
             for word in commands.split(' ').map(str::as_bytes) {
                 let rank =

@@ -60,12 +60,13 @@ struct Pipeline {
     commands: Vec<(usize, Option<i64>)>,
     replies: Vec<Reply>,
     /// The pipeline's writes that a reader failed to see, each with a description.
-    unseen: Vec<(i64, String)>,
+    unseen_writes: Vec<(i64, String)>,
 }
 
 impl PipelineChecker {
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        let slots = (0..KEY_COUNT).step_by(4).map(|leg| Slot::of_key(key_name(leg).as_bytes()));
+        let slots =
+            (0..KEY_COUNT).step_by(4).map(|key_index| Slot::of_key(key_name(key_index).as_bytes()));
         world.track_slots(slots);
         let numbers = *next_client..*next_client + CLIENT_COUNT as u64;
         *next_client = numbers.end;
@@ -86,7 +87,9 @@ impl PipelineChecker {
     }
 
     pub(crate) fn pending_pipeline(&self) -> Option<&String> {
-        self.clients.iter().find_map(|client| client.pipeline.as_ref().map(|lap| &lap.label))
+        self.clients
+            .iter()
+            .find_map(|client| client.pipeline.as_ref().map(|pipeline| &pipeline.label))
     }
 
     /// Sends pending output. Starts new pipelines only if `pause_us`, the mean pause, is given.
@@ -117,39 +120,44 @@ impl PipelineChecker {
     pub(crate) fn handle(
         &mut self,
         number: u64,
-        happened: &ClientEvent,
+        client_event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
-        let lap = self.clients[at].handle(happened, world, ledger);
-        let Some(lap) = lap.filter(|lap| world.env.pipelines_unordered_at < lap.sent_at) else {
+        let pipeline = self.clients[at].handle(client_event, world, observed);
+        let Some(pipeline) =
+            pipeline.filter(|pipeline| world.env.pipelines_unordered_at < pipeline.sent_at)
+        else {
             return Ok(());
         };
-        ledger.count("pipeline across slots");
+        observed.count("pipeline across slots");
         if let Some(event) = migration_event(world) {
-            ledger.count(event);
-            // Ignore errors in a new cluster: these clients do not wait for it, and version 1 lacks their commands.
+            observed.count(event);
+            // Ignore errors in a new cluster: it may still run cluster version 1, which lacks the pipelines' commands.
             let is_ready = world.env.map.layout != Layout::New;
-            if is_ready && lap.replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {
-                ledger.count("error while spreading");
+            if is_ready && pipeline.replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {
+                observed.count("error while spreading");
             }
         }
-        self.check_pipeline(at, &lap)
+        self.check_pipeline(at, &pipeline)
             .map_err(|detail| ("a pipeline takes effect out of order", detail))
     }
 
-    fn check_pipeline(&mut self, at: usize, lap: &Pipeline) -> Result<(), String> {
-        let mut known = lap.seen_at_start;
-        for (place, (&(leg, write), reply)) in lap.commands.iter().zip(&lap.replies).enumerate() {
+    fn check_pipeline(&mut self, at: usize, pipeline: &Pipeline) -> Result<(), String> {
+        let mut known = pipeline.seen_at_start;
+        for (place, (&(key_index, write), reply)) in
+            pipeline.commands.iter().zip(&pipeline.replies).enumerate()
+        {
             match (write, reply) {
                 (_, Reply::Error(_)) => {}
                 (Some(number), _) => {
-                    if let Some((_, how)) = lap.unseen.iter().find(|(missed, _)| *missed == number)
+                    if let Some((_, how)) =
+                        pipeline.unseen_writes.iter().find(|(missed, _)| *missed == number)
                     {
                         return Err(how.clone());
                     }
-                    self.acked_writes.insert((at, leg, number));
+                    self.acked_writes.insert((at, key_index, number));
                     known[at] = number;
                 }
                 (None, Reply::Array(scores)) => {
@@ -157,15 +165,15 @@ impl PipelineChecker {
                         let how = || {
                             format!(
                                 "command {place} of `{}` misses a write of {client}: {:?}, after {:?}",
-                                lap.label, lap.replies, lap.seen_at_start
+                                pipeline.label, pipeline.replies, pipeline.seen_at_start
                             )
                         };
-                        self.check_read(client, leg, score, known[client], how)?;
+                        self.check_read(client, key_index, score, known[client], how)?;
                         known[client] = known[client].max(score);
                     }
                 }
                 (None, other) => {
-                    return Err(format!("{other:?} in the replies to `{}`", lap.label));
+                    return Err(format!("{other:?} in the replies to `{}`", pipeline.label));
                 }
             }
         }
@@ -189,10 +197,11 @@ impl PipelineChecker {
         {
             return Err(how());
         }
-        if let Some(lap) = &mut self.clients[client].pipeline {
+        if let Some(pipeline) = &mut self.clients[client].pipeline {
             let numbers =
-                lap.commands.iter().filter_map(|&(own, write)| write.filter(|_| own == leg));
-            lap.unseen
+                pipeline.commands.iter().filter_map(|&(own, write)| write.filter(|_| own == leg));
+            pipeline
+                .unseen_writes
                 .extend(numbers.filter(|&it| found < it && it <= known).map(|it| (it, how())));
         }
         Ok(())
@@ -210,46 +219,46 @@ impl PipelineClient {
         let writes_in_four = self.random.choice([0, 0, 2, 4]).expect("there are some");
         let (mut commands, mut lines) = (Vec::new(), Vec::new());
         for _ in 0..self.random.usize(2..=PIPELINE_LENGTH_MAX) {
-            let (leg, writes) =
+            let (key_index, writes) =
                 (self.random.usize(..KEY_COUNT), self.random.u8(..4) < writes_in_four);
             self.write_count += i64::from(writes);
-            let (key, number) = (key_name(leg), self.write_count);
+            let (key, number) = (key_name(key_index), self.write_count);
             lines.push(match self.random.u8(..8) {
                 _ if !writes => format!("ZMSCORE {key} 0 1 2"),
                 0 => format!("EVAL {WRITE_SCRIPT} 1 {key} {number} {at}"),
                 _ => format!("ZADD {key} GT {number} {at}"),
             });
-            commands.push((leg, writes.then_some(number)));
+            commands.push((key_index, writes.then_some(number)));
         }
         for line in &lines {
             connection.queue_command(line, PendingReply::Ignored);
         }
-        let (sent_at, label, (replies, unseen)) =
+        let (sent_at, label, (replies, unseen_writes)) =
             (world.now(), lines.join("; "), Default::default());
-        self.pipeline = Some(Pipeline { sent_at, label, seen_at_start, commands, replies, unseen });
+        self.pipeline =
+            Some(Pipeline { sent_at, label, seen_at_start, commands, replies, unseen_writes });
     }
 
     /// Handles a connection event, and returns the pipeline once it has all its replies.
     fn handle(
         &mut self,
-        happened: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Option<Pipeline> {
-        let connection =
-            self.connection.as_mut().filter(|it| Some(it.id) == happened.connection())?;
-        match happened {
+        let connection = self.connection.as_mut().filter(|it| Some(it.id) == event.connection())?;
+        match event {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
                 connection.receive(bytes, world);
-                while let Some((_, replies)) = connection.poll(ledger) {
+                while let Some((_, replies)) = connection.poll(observed) {
                     self.pipeline.as_mut()?.replies.extend(replies);
                 }
             }
             ClientEvent::Closed { .. } => self.disconnect(world),
             ClientEvent::Timer { .. } => {}
         }
-        self.pipeline.take_if(|lap| lap.replies.len() == lap.commands.len())
+        self.pipeline.take_if(|pipeline| pipeline.replies.len() == pipeline.commands.len())
     }
 
     /// Closes the connection, and discards the pipeline in flight, whose outcome is unknown.
@@ -271,8 +280,8 @@ fn migration_event(world: &World) -> Option<&'static str> {
     (!world.invariants.migrating_groups().is_empty()).then_some(event)
 }
 
-fn key_name(leg: usize) -> String {
-    format!("leg{leg}")
+fn key_name(key_index: usize) -> String {
+    format!("leg{key_index}")
 }
 
 fn parse_score(score: &Reply) -> i64 {

@@ -10,7 +10,7 @@ use sunstar_wire::resp::{Protocol, Writer};
 pub(super) struct Request {
     /// The request's operations; several only in a transaction.
     pub(super) commands: Vec<Begun>,
-    pub(super) form: Form,
+    pub(super) form: RequestMode,
     /// The earliest time to send the request.
     pub(super) due_at: Time,
     pub(super) attempts: u32,
@@ -19,7 +19,7 @@ pub(super) struct Request {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum RequestMode {
     Plain,
     /// Wrapped in the exactly-once command `ONCE`, with this session token and sequence number.
     ExactlyOnce(Vec<u8>, u64),
@@ -57,17 +57,17 @@ impl Request {
     pub(super) fn encode(&self, out: &mut Vec<u8>) -> usize {
         let first = &self.commands[0];
         match &self.form {
-            Form::Plain => encode_operation(&[], first, out),
-            Form::ExactlyOnce(session, sequence) => {
+            RequestMode::Plain => encode_operation(&[], first, out),
+            RequestMode::ExactlyOnce(session, sequence) => {
                 let sequence = sequence.to_string();
                 encode_operation(&[b"ONCE", &first.key, session, sequence.as_bytes()], first, out);
             }
-            Form::Watch => {
+            RequestMode::Watch => {
                 encode_command(&[b"WATCH", &first.key], out);
                 encode_command(&[b"GET", &first.key], out);
                 return 2;
             }
-            Form::Transaction | Form::ExecAfterWatch => {
+            RequestMode::Transaction | RequestMode::ExecAfterWatch => {
                 encode_command(&[b"MULTI"], out);
                 for command in &self.commands {
                     encode_operation(&[], command, out);
@@ -82,8 +82,12 @@ impl Request {
     /// Decodes the request's final reply. Returns `None` if it does not match the commands.
     pub(super) fn decode_answers(&self, reply: &Reply) -> Option<Vec<Answer>> {
         let replies = match (&self.form, reply) {
-            (Form::Transaction | Form::ExecAfterWatch, Reply::Array(replies)) => replies,
-            (Form::Plain | Form::ExactlyOnce(..), reply) => std::slice::from_ref(reply),
+            (RequestMode::Transaction | RequestMode::ExecAfterWatch, Reply::Array(replies)) => {
+                replies
+            }
+            (RequestMode::Plain | RequestMode::ExactlyOnce(..), reply) => {
+                std::slice::from_ref(reply)
+            }
             _ => return None,
         };
         if replies.len() != self.commands.len() {

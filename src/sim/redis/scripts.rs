@@ -14,9 +14,9 @@ use sunstar_kv::Limits;
 
 use super::observations::Observations;
 use super::sender::RetryingSender;
+use crate::limit_trials::TIME_SLICES_MAX;
 use crate::plan::HIGH_WORK_LIMIT;
 use crate::probes::Violation;
-use crate::trials::TIME_SLICES_MAX;
 use crate::world::{ClientEvent, World};
 
 const SCRIPT_KEYS: [&str; 2] = ["runs{one}", "traces{one}"];
@@ -50,21 +50,21 @@ pub(crate) struct ScriptClient {
     id: u64,
     random: Rng,
     sender: RetryingSender,
-    expected: Expected,
+    expected: ExpectedReply,
     runs: i64,
     /// The SHA of `DETERMINISM_SCRIPT`, once it is loaded.
     sha: Option<String>,
     has_function: bool,
-    /// The script that has yet to exceed a limit in this run, with its expected error.
+    /// A script that exceeds a resource limit and is still to be run, with its expected error.
     over_limit_script: Option<(&'static str, &'static str)>,
     idle_until: Time,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Expected {
+enum ExpectedReply {
     Sha,
     Library,
-    /// The script's run counter, increased by this amount.
+    /// The reply must be the count of script executions, increased by this amount.
     RunCount(i64),
     /// An error with this prefix. The run counter increases unless a limit was exceeded.
     Error(&'static str),
@@ -74,7 +74,7 @@ impl ScriptClient {
     pub(crate) fn new(id: u64, random: &mut Rng, world: &mut World) -> Self {
         // Include slot 0, which stores the script registry.
         world.track_slots([Slot::default(), Slot::of_key(SCRIPT_KEYS[0].as_bytes())]);
-        let Limits { work_max, slice_work, .. } = world.shape.limits;
+        let Limits { work_max, slice_work, .. } = world.spec.limits;
         let over_limit_script = if work_max == HIGH_WORK_LIMIT {
             Some(MEMORY_HOG_SCRIPT)
         } else {
@@ -85,7 +85,7 @@ impl ScriptClient {
             id,
             random: random.fork(),
             sender: RetryingSender::new(id, random.fork()),
-            expected: Expected::RunCount(0),
+            expected: ExpectedReply::RunCount(0),
             runs: 0,
             sha: None,
             has_function: false,
@@ -123,30 +123,32 @@ impl ScriptClient {
 
     pub(crate) fn handle(
         &mut self,
-        happened: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Result<(), Violation> {
-        let Some(reply) = self.sender.handle(happened, world, ledger) else { return Ok(()) };
+        let Some(reply) = self.sender.handle(event, world, observed) else { return Ok(()) };
         let (command, _) = self.sender.command.take().expect("it was answered");
         match (self.expected, reply) {
-            // A group has not been upgraded yet.
+            // Ignore the error: a group's cluster version does not support the command yet.
             (_, Reply::Error(error))
                 if error.starts_with("ERR unknown command")
                     || error.starts_with("ERR scripts need cluster version") => {}
-            (Expected::Sha, Reply::Bulk(sha)) => self.sha = Some(sha.escape_ascii().to_string()),
-            (Expected::Library, Reply::Bulk(_)) => self.has_function = true,
-            (Expected::RunCount(more), Reply::Integer(runs)) if runs == self.runs + more => {
+            (ExpectedReply::Sha, Reply::Bulk(sha)) => {
+                self.sha = Some(sha.escape_ascii().to_string())
+            }
+            (ExpectedReply::Library, Reply::Bulk(_)) => self.has_function = true,
+            (ExpectedReply::RunCount(more), Reply::Integer(runs)) if runs == self.runs + more => {
                 self.runs = runs;
-                ledger.count(if command.starts_with("FCALL") { "function" } else { "script" });
+                observed.count(if command.starts_with("FCALL") { "function" } else { "script" });
             }
             // An earlier attempt, whose connection broke, exceeded the limit in the same log entry.
-            (Expected::Error(start), Reply::Error(error))
+            (ExpectedReply::Error(start), Reply::Error(error))
                 if start != FAILING_SCRIPT.1
                     && error.starts_with("ERR not executed: the same script") => {}
-            (Expected::Error(start), Reply::Error(error)) if error.starts_with(start) => {
+            (ExpectedReply::Error(start), Reply::Error(error)) if error.starts_with(start) => {
                 self.runs += i64::from(start == FAILING_SCRIPT.1);
-                ledger.count(if start == FAILING_SCRIPT.1 {
+                observed.count(if start == FAILING_SCRIPT.1 {
                     "script failed"
                 } else {
                     "script exceeded"
@@ -163,40 +165,44 @@ impl ScriptClient {
     fn start_command(&mut self, choice: u8, now: Time) {
         let keys = format!("2 {}", SCRIPT_KEYS.join(" "));
         let failing = |(body, error)| {
-            (format!("EVAL {} {keys}", counting_script(body)), Expected::Error(error))
+            (format!("EVAL {} {keys}", counting_script(body)), ExpectedReply::Error(error))
         };
         let (command, expected) = match (choice, &self.sha) {
             (0, _) => {
                 let source = single_word("return tonumber(redis.call('get', KEYS[1]) or 0)");
-                (format!("EVAL_RO {source} {keys}"), Expected::RunCount(0))
+                (format!("EVAL_RO {source} {keys}"), ExpectedReply::RunCount(0))
             }
             (1, _) => {
                 failing(self.over_limit_script.take_if(|_| self.runs > 0).unwrap_or(FAILING_SCRIPT))
             }
             (2..5, None) => {
-                (format!("SCRIPT LOAD {}", counting_script(DETERMINISM_SCRIPT)), Expected::Sha)
+                (format!("SCRIPT LOAD {}", counting_script(DETERMINISM_SCRIPT)), ExpectedReply::Sha)
             }
-            (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), Expected::RunCount(1)),
+            (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), ExpectedReply::RunCount(1)),
             (5..8, _) if self.has_function => {
-                (format!("FCALL curious {keys}"), Expected::RunCount(1))
+                (format!("FCALL curious {keys}"), ExpectedReply::RunCount(1))
             }
             (5..8, _) => {
                 let library = single_word(&format!(
                     "#!lua name=sim\nredis.register_function('curious', function(KEYS) {} end)",
                     counting_script(DETERMINISM_SCRIPT)
                 ));
-                (format!("FUNCTION LOAD REPLACE {library}"), Expected::Library)
+                (format!("FUNCTION LOAD REPLACE {library}"), ExpectedReply::Library)
             }
             // Vary the source text, so that gateways keep registering new scripts.
             _ => {
                 let source =
                     counting_script(&format!("{DETERMINISM_SCRIPT} -- {}", self.random.u8(..8)));
-                (format!("EVAL {source} {keys}"), Expected::RunCount(1))
+                (format!("EVAL {source} {keys}"), ExpectedReply::RunCount(1))
             }
         };
         self.expected = expected;
         // Loading a script is idempotent, so it needs no exactly-once wrapper (`ONCE`).
-        self.sender.submit(command, matches!(expected, Expected::Sha | Expected::Library), now);
+        self.sender.submit(
+            command,
+            matches!(expected, ExpectedReply::Sha | ExpectedReply::Library),
+            now,
+        );
     }
 }
 

@@ -57,8 +57,8 @@ impl RetryingSender {
         }
     }
 
-    pub(super) fn submit(&mut self, command: String, is_bare: bool, now: Time) {
-        (self.without_once, self.unanswered_attempts) = (is_bare, 0);
+    pub(super) fn submit(&mut self, command: String, without_once: bool, now: Time) {
+        (self.without_once, self.unanswered_attempts) = (without_once, 0);
         (self.command, self.failures, self.due_at) = (Some((command, now)), 0, Some(now));
         self.sequence += 1;
     }
@@ -71,15 +71,15 @@ impl RetryingSender {
         }
     }
 
-    /// Sends the attempt if it is due, and sets the timer for the next attempt or for `rests_until`.
-    pub(super) fn poll(&mut self, rests_until: Time, world: &mut World) {
+    /// Sends the command if an attempt is due, and sets the timer for the next attempt or for `idle_until`.
+    pub(super) fn poll(&mut self, idle_until: Time, world: &mut World) {
         if self.connection.as_ref().is_some_and(|it| it.is_node_retired(world)) {
             self.fail_attempt(world);
         }
         if self.due_at.take_if(|due| *due <= world.now()).is_some() {
             match self.connection.as_ref().filter(|it| !it.pending_replies.is_empty()) {
                 Some(connection) if connection.is_established && self.random.bool() => {
-                    world.close_sending(connection.id);
+                    world.half_close(connection.id);
                     self.sent_eof = true;
                 }
                 Some(_) => self.fail_attempt(world),
@@ -90,8 +90,7 @@ impl RetryingSender {
             connection.flush(world);
         }
         let now = world.now();
-        if let Some(at) = self.due_at.into_iter().chain([rests_until]).filter(|&at| at > now).min()
-        {
+        if let Some(at) = self.due_at.into_iter().chain([idle_until]).filter(|&at| at > now).min() {
             world.set_timer(self.client_number, at);
         }
     }
@@ -99,17 +98,16 @@ impl RetryingSender {
     /// Handles a connection event, and returns the command's reply once it has arrived.
     pub(super) fn handle(
         &mut self,
-        happened: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
-        ledger: &mut Observations,
+        observed: &mut Observations,
     ) -> Option<Reply> {
-        let connection =
-            self.connection.as_mut().filter(|it| Some(it.id) == happened.connection())?;
-        match happened {
+        let connection = self.connection.as_mut().filter(|it| Some(it.id) == event.connection())?;
+        match event {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
                 connection.receive(bytes, world);
-                let (_, mut replies) = connection.poll(ledger)?;
+                let (_, mut replies) = connection.poll(observed)?;
                 return self.handle_reply(replies.pop()?, world);
             }
             ClientEvent::Closed { .. } => self.fail_attempt(world),

@@ -5,7 +5,7 @@ use sunstar_client::Reply;
 
 use super::Run;
 use crate::redis::HalfCloseClients;
-use crate::verdict::Failure;
+use crate::run_report::Failure;
 
 /// The number of blocked consumers that disconnect, each on its own queue.
 const CONSUMER_COUNT: u32 = 3;

@@ -2,9 +2,9 @@
 
 use sunstar_base::{Micros, Slot, Time};
 
-use super::super::lasting_fault::{FaultKind, LastingFaultInjector, WARM_UP_TIME};
+use super::super::lasting_fault::{LastingFault, LastingFaultInjector, WARM_UP_TIME};
 use super::super::probes::{Guarantee, Probe};
-use super::super::verdict::Failure;
+use super::super::run_report::Failure;
 use super::{NEVER, Run};
 
 /// The minimum time from the last map change to the end of the fault, which exposes permanently frozen slots.
@@ -15,21 +15,23 @@ const RESTORE_TIMEOUT: Micros = Micros::from_secs(60);
 
 impl Run<'_, '_> {
     /// Runs the clients while slots move and one fault persists.
-    pub(super) fn run_lasting_fault(&mut self, kind: FaultKind) -> Result<(), Failure> {
+    pub(super) fn run_lasting_fault(&mut self, kind: LastingFault) -> Result<(), Failure> {
         for node in self.world.nodes.values_mut() {
             node.clock.set_wall(Time(0), 0);
         }
         self.run_until(Time(WARM_UP_TIME.0 * 2 / 3))?;
         let mut probes = Vec::new();
-        if kind == FaultKind::Memory {
+        if kind == LastingFault::Memory {
             probes.push(self.add_probe(Guarantee::ExpiryCleanup, vec![b"litter".to_vec()])?);
         }
         self.run_until(Time(WARM_UP_TIME.0))?;
         let keys: Vec<Vec<u8>> = self.plan.workload.keys().take(8).map(<[u8]>::to_vec).collect();
-        let most = if kind == FaultKind::Clocks { Guarantee::Ttl } else { Guarantee::Availability };
-        for promise in [Guarantee::Availability, Guarantee::Ttl, Guarantee::Watch, most, most, most]
+        let most =
+            if kind == LastingFault::Clocks { Guarantee::Ttl } else { Guarantee::Availability };
+        for guarantee in
+            [Guarantee::Availability, Guarantee::Ttl, Guarantee::Watch, most, most, most]
         {
-            probes.push(self.add_probe(promise, keys.clone())?);
+            probes.push(self.add_probe(guarantee, keys.clone())?);
         }
         self.plan.workload.clients += probes.len();
         let (slots, until) =
@@ -37,7 +39,7 @@ impl Run<'_, '_> {
         self.lasting_fault =
             Some(LastingFaultInjector::new(kind, slots.collect(), until, self.random.fork()));
         self.is_load_on = true;
-        if kind == FaultKind::Quorum {
+        if kind == LastingFault::Quorum {
             self.restore_voters(until)?;
         }
         self.run_until(until + QUIET_PERIOD)?;
@@ -45,7 +47,7 @@ impl Run<'_, '_> {
             let moved = self.world.slots_moved();
             self.run_until(self.world.now() + QUIET_PERIOD)?;
             if moved == self.world.slots_moved() {
-                let detail = format!("{slot}\n{}", self.world.describe());
+                let detail = format!("{slot}\n{}", self.world.describe_replicas());
                 return Err(
                     self.failure("a slot waits for a fault that does not concern it", detail)
                 );
@@ -56,7 +58,7 @@ impl Run<'_, '_> {
             self.end_client(number);
         }
         self.lasting_fault = None;
-        if kind != FaultKind::Loss {
+        if kind != LastingFault::Loss {
             self.world.end_lasting_fault();
             self.world.heal();
         }
@@ -66,8 +68,8 @@ impl Run<'_, '_> {
 
     /// Checks that slots are served and writes succeed during the lasting fault.
     pub(super) fn check_availability(&mut self) -> Result<(), Failure> {
-        if let Some((slot, giver)) = self.world.long_unserved_slot() {
-            let detail = format!("{slot}, frozen by {giver}\n{}", self.world.describe());
+        if let Some((slot, source)) = self.world.long_unserved_slot() {
+            let detail = format!("{slot}, frozen by {source}\n{}", self.world.describe_replicas());
             return Err(self.failure("a slot is served by nobody while a fault lasts", detail));
         }
         let mut probes = self.clients.values_mut().filter_map(|client| client.probe.as_mut());
@@ -79,7 +81,7 @@ impl Run<'_, '_> {
     fn restore_voters(&mut self, until: Time) -> Result<(), Failure> {
         while !self.world.restore_voters() || self.world.now() < until {
             if self.world.now() > until + RESTORE_TIMEOUT {
-                let detail = self.world.describe();
+                let detail = self.world.describe_replicas();
                 return Err(self.failure("a recovered group does not get its voters back", detail));
             }
             self.run_until(self.world.now() + Micros::from_secs(1))?;
@@ -87,8 +89,8 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    fn add_probe(&mut self, promise: Guarantee, keys: Vec<Vec<u8>>) -> Result<u64, Failure> {
-        let probe = Probe::new(promise, keys, &self.world, self.random.fork());
+    fn add_probe(&mut self, guarantee: Guarantee, keys: Vec<Vec<u8>>) -> Result<u64, Failure> {
+        let probe = Probe::new(guarantee, keys, &self.world, self.random.fork());
         let number = self.add_client(self.plan.client_options, NEVER);
         self.client(number).probe = Some(probe);
         self.poll_client(number).map(|()| number)

@@ -9,9 +9,9 @@ use sunstar_base::{Micros, NodeId, Slot};
 use sunstar_client::{Rejection, Reply};
 
 use super::Run;
-use super::trials::{HASH_TAGS, REPLY_TIMEOUT};
-use crate::trials::{FILLER_VALUE_BYTES, Status, filler_key};
-use crate::verdict::Failure;
+use super::limit_tester::{HASH_TAGS, REPLY_TIMEOUT};
+use crate::limit_trials::{FILLER_VALUE_BYTES, TrialOutcome, filler_key};
+use crate::run_report::Failure;
 
 /// The fixed part of the documented memory overshoot: a node may exceed its limit by a quarter plus this many bytes.
 const EXCESS_BYTES_MAX: u64 = 8 << 20;
@@ -22,15 +22,15 @@ const SESSIONS_BYTES: u64 = 4 << 10;
 /// How long writes may still be rejected after memory was freed.
 const RECOVERY_TIMEOUT: Micros = Micros::from_secs(5);
 
-const MEMORY_FULL_ERROR: Status = Status::Rejected(Rejection::MemoryFull);
+const MEMORY_FULL_ERROR: TrialOutcome = TrialOutcome::Rejected(Rejection::MemoryFull);
 
 type KeyedCommand = (String, Vec<u8>);
 
 impl Run<'_, '_> {
     /// Checks the memory bound that must hold even under faults.
     pub(super) fn check_memory_bound(&self) -> Result<(), Failure> {
-        let memory = self.plan.shape.memory_max;
-        if self.plan.shape.filler_values() == 0 {
+        let memory = self.plan.spec.memory_max;
+        if self.plan.spec.filler_values() == 0 {
             return Ok(());
         }
         self.check_memory(memory + memory / 4 + EXCESS_BYTES_MAX)
@@ -38,7 +38,7 @@ impl Run<'_, '_> {
 
     /// Stops the limit tests and deletes their filler values, because the later phases need writes to succeed.
     pub(super) fn delete_filler(&mut self) -> Result<(), Failure> {
-        let values = self.plan.shape.filler_values();
+        let values = self.plan.spec.filler_values();
         if values == 0 {
             return Ok(());
         }
@@ -51,13 +51,13 @@ impl Run<'_, '_> {
 
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.
     pub(super) fn fill_memory(&mut self) -> Result<(), Failure> {
-        let values = self.plan.shape.filler_values();
+        let values = self.plan.spec.filler_values();
         if values == 0 || !self.all_groups_roll_back() {
             return Ok(());
         }
         let tags = self.tag_of_each_group();
         let held = self.state_bytes().map(|(_, bytes)| bytes).max().unwrap_or(0);
-        let bytes_max = held.max(self.plan.shape.memory_max) + SESSIONS_BYTES * tags.len() as u64;
+        let bytes_max = held.max(self.plan.spec.memory_max) + SESSIONS_BYTES * tags.len() as u64;
         let (mut next, mut count) = (0, values / 2);
         while count > 0 {
             let calls: Vec<KeyedCommand> =
@@ -65,7 +65,7 @@ impl Run<'_, '_> {
             let told = self.run_requests(&calls, false)?;
             self.check_memory(bytes_max)?;
             next += count;
-            if !told.iter().any(|told| matches!(told, Status::Reply(Reply::Array(_)))) {
+            if !told.iter().any(|told| matches!(told, TrialOutcome::Reply(Reply::Array(_)))) {
                 count /= 4;
             }
         }
@@ -73,14 +73,15 @@ impl Run<'_, '_> {
         let pair =
             |tag: &String| [fill_request(tag, next..next + values), delete_request(tag, 0..next)];
         let told = self.run_requests(&tags.iter().flat_map(pair).collect::<Vec<_>>(), false)?;
-        if !told.chunks(2).all(|told| matches!(told[1], Status::Reply(Reply::Integer(_)))) {
+        if !told.chunks(2).all(|told| matches!(told[1], TrialOutcome::Reply(Reply::Integer(_)))) {
             return Err(self.failure("full memory refuses a deletion", format!("{told:?}")));
         }
         self.check_memory(bytes_max)?;
         let until = self.world.now() + RECOVERY_TIMEOUT;
         while self.run_requests(&[fill_request(&tags[0], 0..1)], false)? == [MEMORY_FULL_ERROR] {
             if self.world.now() > until {
-                return Err(self.failure("memory that was freed is refused", self.world.describe()));
+                return Err(self
+                    .failure("memory that was freed is refused", self.world.describe_replicas()));
             }
         }
         Ok(())
@@ -90,12 +91,14 @@ impl Run<'_, '_> {
         // Try twice, because the first attempt may use an expired session.
         for _ in 0..2 {
             match self.run_requests(deletions, false)? {
-                told if told.iter().all(|it| matches!(it, Status::Reply(_))) => return Ok(()),
-                told if told.contains(&MEMORY_FULL_ERROR) => break,
+                outcomes if outcomes.iter().all(|it| matches!(it, TrialOutcome::Reply(_))) => {
+                    return Ok(());
+                }
+                outcomes if outcomes.contains(&MEMORY_FULL_ERROR) => break,
                 _ => {}
             }
         }
-        Err(self.failure("full memory refuses a deletion", self.world.describe()))
+        Err(self.failure("full memory refuses a deletion", self.world.describe_replicas()))
     }
 
     fn check_memory(&self, bytes_max: u64) -> Result<(), Failure> {

@@ -5,9 +5,9 @@ use sunstar_history::Operation;
 use sunstar_reactor::Reactor;
 
 use super::Run;
-use crate::lasting_fault::FaultKind;
+use crate::lasting_fault::LastingFault;
 use crate::redis::{Bank, CollectionClients, Fuzzers, PipelineChecker, RedisClient, ScriptClient};
-use crate::verdict::Failure;
+use crate::run_report::Failure;
 use crate::workload::LIST_PREFIX;
 use crate::world::ClientEvent;
 
@@ -21,7 +21,7 @@ const DELAY_PHASE_PAUSE_US: u64 = 500_000;
 impl Run<'_, '_> {
     /// Creates the Redis clients on the first call, and polls all of them.
     pub(super) fn maintain_redis_clients(&mut self) {
-        while self.redis_clients.len() < self.plan.redis_load.clients {
+        while self.redis_clients.len() < self.plan.redis_workload.clients {
             self.redis_clients
                 .insert(self.next_client, RedisClient::new(self.next_client, self.random.fork()));
             self.next_client += 1;
@@ -30,24 +30,24 @@ impl Run<'_, '_> {
     }
 
     pub(super) fn handle_redis(&mut self, number: u64, event: &ClientEvent) -> Result<(), Failure> {
-        let (world, ledger) = (&mut self.world, &mut self.observations);
-        if self.half_close_clients.handle(event, world, ledger)
-            || self.tester.redis_clients.handle(event, world, ledger)
+        let (world, observed) = (&mut self.world, &mut self.observations);
+        if self.half_close_clients.handle(event, world, observed)
+            || self.tester.redis_clients.handle(event, world, observed)
         {
             return Ok(());
         }
         let handled = if let Some(client) = self.redis_clients.get_mut(&number) {
-            client.handle(event, world, ledger)
+            client.handle(event, world, observed)
         } else if let Some(scripts) = self.script_client.as_mut().filter(|it| it.id() == number) {
-            scripts.handle(event, world, ledger)
+            scripts.handle(event, world, observed)
         } else if self.bank.has_client(number) {
-            self.bank.handle(number, event, world, ledger)
+            self.bank.handle(number, event, world, observed)
         } else if self.fuzzers.has_client(number) {
-            self.fuzzers.handle(number, event, world, ledger)
+            self.fuzzers.handle(number, event, world, observed)
         } else if self.pipeline_checker.has_client(number) {
-            self.pipeline_checker.handle(number, event, world, ledger)
+            self.pipeline_checker.handle(number, event, world, observed)
         } else {
-            self.collection_clients.handle(number, event, world, ledger)
+            self.collection_clients.handle(number, event, world, observed)
         };
         handled.map_err(|(what, detail)| self.failure(what, detail))?;
         // Poll all clients, because one client's reply can start the check of another's cache.
@@ -68,8 +68,11 @@ impl Run<'_, '_> {
     pub(super) fn check_redis_liveness(&mut self) -> Result<(), Failure> {
         let before = self.records.len();
         for (number, client) in &mut self.redis_clients {
-            for key in
-                self.plan.redis_load.keys().filter(|key| key.starts_with(LIST_PREFIX.as_bytes()))
+            for key in self
+                .plan
+                .redis_workload
+                .keys()
+                .filter(|key| key.starts_with(LIST_PREFIX.as_bytes()))
             {
                 let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
                 client.submit(vec![(key.to_vec(), operation)], self.world.now());
@@ -85,12 +88,12 @@ impl Run<'_, '_> {
 
     /// Adds the collection, script and bank clients. They retry forever, so runs that lose a group omit them.
     pub(super) fn add_retrying_clients(&mut self) {
-        if self.plan.gateway_config.is_some() && self.limits.siege != Some(FaultKind::Loss) {
+        if self.plan.gateway_config.is_some() && self.limits.siege != Some(LastingFault::Loss) {
             let Self { next_client, random, world, .. } = self;
             self.collection_clients = CollectionClients::new(next_client, random, world);
             self.script_client = Some(ScriptClient::new(*next_client, random, world));
             *next_client += 1;
-            if self.plan.gateway_config.is_some_and(|gateways| gateways.forwards) {
+            if self.plan.gateway_config.is_some_and(|gateways| gateways.forwards_commands) {
                 self.pipeline_checker = PipelineChecker::new(next_client, random, world);
                 // With a lasting fault, avoid the other clients' slots: they must stay available, and a stuck
                 // transaction locks them.
@@ -148,19 +151,19 @@ impl Run<'_, '_> {
     }
 
     fn poll_redis_clients(&mut self) {
-        let habits = self.is_load_on.then_some(&self.plan.redis_load);
-        self.collection_clients.poll(habits.map(|it| it.pause_us / 2), &mut self.world);
+        let workload = self.is_load_on.then_some(&self.plan.redis_workload);
+        self.collection_clients.poll(workload.map(|it| it.pause_us / 2), &mut self.world);
         if let Some(scripts) = &mut self.script_client {
-            scripts.poll(habits.map(|it| it.pause_us), &mut self.world);
+            scripts.poll(workload.map(|it| it.pause_us), &mut self.world);
         }
-        let pause_us = habits.map(|it| it.pause_us).or(self.bank_pause_us);
+        let pause_us = workload.map(|it| it.pause_us).or(self.bank_pause_us);
         let relay_pause_us = pause_us.map(|usual| self.pipeline_pause_us().unwrap_or(usual));
         self.pipeline_checker.poll(relay_pause_us, &mut self.world);
         self.bank.poll(pause_us, &mut self.world);
         // Wait for the upgrade, because earlier cluster versions lack some commands and cross-group transactions.
         self.fuzzers.poll(pause_us.filter(|_| self.tester.is_upgraded), &mut self.world);
         for client in self.redis_clients.values_mut() {
-            client.poll(habits, &mut self.world, &self.observations);
+            client.poll(workload, &mut self.world, &self.observations);
             self.records.append(&mut client.records);
         }
     }

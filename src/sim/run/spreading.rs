@@ -26,9 +26,9 @@ impl Run<'_, '_> {
     pub(super) fn pipeline_pause_us(&self) -> Option<u64> {
         (self.limits.spreading && self.is_load_on).then(|| {
             // Also use the short pause in the first epoch: the initial slot move would be over before a long pause ends.
-            let rests = self.world.env.map.epoch > FIRST_EPOCH
+            let is_steady = self.world.env.map.epoch > FIRST_EPOCH
                 && self.world.invariants.migrating_groups().is_empty();
-            if rests { STEADY_PAUSE_US } else { MIGRATION_PAUSE_US }
+            if is_steady { STEADY_PAUSE_US } else { MIGRATION_PAUSE_US }
         })
     }
 

@@ -3,7 +3,7 @@
 //! Nodes report their real reachability and leaderships. Zones and slot sizes are made up, and the replacement delay is
 //! short, so that a run has many steps. The reaction to the reports is production code.
 //!
-//! Unless members are changed manually, disks are also lost or unmounted, and only the cluster repairs that (`volumes`).
+//! Unless members are changed manually, disks are also lost or unmounted, and only the cluster repairs that (`volume_loss`).
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use sunstar_reactor::MasterRequest;
 use super::{ELECTION_TIMEOUTS_MAX, Run};
 use crate::process::Process;
 use crate::reports;
-use crate::verdict::Failure;
-use crate::volumes::rejected_disk;
+use crate::run_report::Failure;
+use crate::volume_loss::rejected_disk;
 
 const REPORT_INTERVAL: Micros = Micros::from_secs(1);
 
@@ -68,7 +68,7 @@ impl Run<'_, '_> {
         let until = self.world.now() + self.election_timeouts(ELECTION_TIMEOUTS_MAX);
         self.run_while(until, |run| run.world.group_with_wrong_voters().is_some())?;
         let Some(group) = self.world.group_with_wrong_voters() else { return Ok(()) };
-        let detail = format!("{group}\n{}", self.world.describe());
+        let detail = format!("{group}\n{}", self.world.describe_replicas());
         Err(self.failure("a group has other voters than the map names", detail))
     }
 }

@@ -112,10 +112,10 @@ impl LoadGenerator {
         self.poll_native(world);
     }
 
-    pub(super) fn handle(&mut self, happened: ClientEvent, world: &mut World) {
-        match happened {
-            _ if happened.client() == NATIVE_ID => {
-                self.client.handle(&happened, world.now());
+    pub(super) fn handle(&mut self, event: ClientEvent, world: &mut World) {
+        match event {
+            _ if event.client() == NATIVE_ID => {
+                self.client.handle(&event, world.now());
                 self.poll_native(world);
             }
             ClientEvent::Received { connection, bytes } => {
@@ -167,7 +167,7 @@ impl LoadGenerator {
         }
         self.pipelines.insert(connection, String::new());
         world.connect(connection, &Port::Redis.address(world.map().nodes[0].id));
-        world.send_intact(connection, commands.as_bytes());
+        world.send_uncorrupted(connection, commands.as_bytes());
     }
 }
 

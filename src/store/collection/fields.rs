@@ -3,10 +3,10 @@
 //! Millions of fields may expire at once, and each log entry removes only some. So a field is hidden from its deadline
 //! on, and only a scan spends time on hidden fields.
 
+use super::deadline_order::{FieldIter, HashField};
 use super::deadlines::{self, DEADLINE_MAX, TTL_BIT};
 use super::element::{Element, Kind};
 use super::large::{Large, tree_key};
-use super::timed::{Field, FieldIter};
 use super::value::{Collection, Storage, charge_visit};
 use crate::tree::Item;
 
@@ -25,7 +25,7 @@ impl Collection<'_> {
         }
     }
 
-    /// Hides the fields whose deadline is not above `now_ms`.
+    /// Hides the hash fields that expire at or before `now_ms`.
     #[must_use]
     pub(crate) fn hide_expired_at(mut self, now_ms: u64) -> Self {
         self.now_ms = now_ms;
@@ -39,9 +39,9 @@ impl Collection<'_> {
     }
 
     /// Returns a hash field's value and deadline, unless the field is absent or expired.
-    pub fn field(&self, name: &[u8]) -> Option<Field<'_>> {
+    pub fn field(&self, name: &[u8]) -> Option<HashField<'_>> {
         let Some(hash) = self.as_expiring_hash() else {
-            return self.get(name).map(|value| Field { value, deadline: 0 });
+            return self.get(name).map(|value| HashField { value, deadline: 0 });
         };
         self.charge_lookup_cost(name);
         hash.field(name).filter(|field| self.is_unexpired(field.deadline))
@@ -58,16 +58,16 @@ impl Collection<'_> {
         if deadline == 0 && !self.has_deadlines() {
             return self.put(name, value);
         }
-        let (is_new, lasting) = (self.field(name).is_none(), tree_key(Kind::Hash, name).0);
+        let (is_new, base_key) = (self.field(name).is_none(), tree_key(Kind::Hash, name).0);
         self.is_changed = true;
         let hash = self.make_large();
         if deadline == 0 {
-            hash.remove((lasting | TTL_BIT, name));
-            hash.put(Item { order: lasting, name, value });
+            hash.remove((base_key | TTL_BIT, name));
+            hash.put(Item { order: base_key, name, value });
         } else {
-            hash.remove((lasting, name));
+            hash.remove((base_key, name));
             let value = &deadlines::append_deadline(value, deadline);
-            hash.put(Item { order: lasting | TTL_BIT, name, value });
+            hash.put(Item { order: base_key | TTL_BIT, name, value });
         }
         is_new
     }
@@ -98,15 +98,15 @@ impl Collection<'_> {
         };
         let mut copy = Collection::new(Kind::Hash);
         for (Element { name, value }, deadline) in fields {
-            let later = deadline.saturating_add_signed(by_ms).clamp(1, DEADLINE_MAX);
-            copy.put_with_deadline(name, value, if deadline == 0 { 0 } else { later });
+            let shifted = deadline.saturating_add_signed(by_ms).clamp(1, DEADLINE_MAX);
+            copy.put_with_deadline(name, value, if deadline == 0 { 0 } else { shifted });
         }
         copy
     }
 
     /// Removes a field; returns whether it was there.
     pub(super) fn remove_field(&mut self, name: &[u8]) -> bool {
-        let Some(Field { deadline, .. }) = self.field(name) else { return false };
+        let Some(HashField { deadline, .. }) = self.field(name) else { return false };
         let order = tree_key(Kind::Hash, name).0 | if deadline == 0 { 0 } else { TTL_BIT };
         self.is_changed = true;
         self.make_large().remove((order, name))
@@ -128,9 +128,9 @@ impl Collection<'_> {
         cursor: u64,
         mut visit: impl FnMut(Option<Element<'s>>) -> bool,
     ) -> u64 {
-        let (lasting, cursor) = (hash.persistent_len(), cursor.min(TTL_BIT));
+        let (persistent, cursor) = (hash.persistent_len(), cursor.min(TTL_BIT));
         let from = |order| hash.items.rank((order, &[]));
-        let [mut one, mut other] = [from(cursor)..lasting, from(cursor + TTL_BIT)..hash.len()]
+        let [mut one, mut other] = [from(cursor)..persistent, from(cursor + TTL_BIT)..hash.len()]
             .map(|ranks| hash.items.items(ranks).peekable());
         let mut last = None;
         loop {
@@ -139,13 +139,13 @@ impl Collection<'_> {
             else {
                 return 0;
             };
-            let (place, (field, deadline)) =
+            let (position, (field, deadline)) =
                 (item.order % TTL_BIT, deadlines::split_deadline(item));
-            if last.is_some_and(|last| last != place) {
-                return place;
+            if last.is_some_and(|last| last != position) {
+                return position;
             }
-            last =
-                visit(self.is_unexpired(deadline).then_some(charge_visit(field))).then_some(place);
+            last = visit(self.is_unexpired(deadline).then_some(charge_visit(field)))
+                .then_some(position);
         }
     }
 

@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn the_legacy_estimate_matches_cluster_version_5() {
-        let former = |shape| {
+        let legacy = |shape| {
             KINDS.map(|kind| {
                 build_collection(kind, shape, |len| len).make_large().legacy_memory_bytes()
             })
@@ -198,6 +198,6 @@ mod tests {
             [32_393, 43_526, 95_744, 43_526, 51_060],
             [112_640, 115_613, 232_246, 115_613, 114_626],
         ];
-        assert_eq!([(1_000, 0), (1_000, 8), (100, 900)].map(former), expected);
+        assert_eq!([(1_000, 0), (1_000, 8), (100, 900)].map(legacy), expected);
     }
 }

@@ -20,10 +20,12 @@ use sunstar_rdb::StreamId;
 
 use super::deadlines::LINEAR_SCAN_MAX;
 use super::element::{Element, Kind};
-use super::trail::UndoStep;
-use super::{deadlines, score, trail};
+use super::undo_log::UndoStep;
+use super::{deadlines, score, undo_log};
 use crate::encoding::content_hash;
-use crate::tree::{Item, Key, LazyFree, Leaf, NewItem, PartialItem, Search, Tree, hash_of_name};
+use crate::tree::{
+    Item, Key, LazyFree, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_of_name,
+};
 
 const NAME_HASH_SEED: u64 = 0x3c6e_f372_fe94_f82b;
 
@@ -55,7 +57,7 @@ pub(crate) struct Large {
     pub(super) items: Tree,
     /// The index of a sorted set by score, or of a hash by field deadline. May be empty if a hash has few deadlines.
     pub(super) secondary_index: Tree,
-    totals: Totals,
+    totals: ElementTotals,
     /// The chunks received so far of an element above 1 MiB that is being transferred.
     pub(super) partial_item: Option<Box<PartialItem>>,
     lazy_free: LazyFree,
@@ -69,7 +71,7 @@ pub(crate) enum LargeRef<'a> {
     Owned(Box<Large>),
 }
 
-pub(crate) type UndoLog = trail::UndoLog<Large>;
+pub(crate) type UndoLog = undo_log::UndoLog<Large>;
 
 /// The undo log that records a collection's changes, if any. Clones start without one.
 #[derive(Default)]
@@ -82,7 +84,7 @@ impl Clone for ActiveUndoLog {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Totals {
+struct ElementTotals {
     hash: u64,
     size: usize,
     expiring_fields: usize,
@@ -142,8 +144,8 @@ impl Large {
         matches!(self.kind, Kind::List | Kind::Stream)
     }
 
-    pub(crate) fn begin_undo_log(&mut self, trail: Box<UndoLog>) {
-        self.undo_log.0 = Some(trail);
+    pub(crate) fn begin_undo_log(&mut self, log: Box<UndoLog>) {
+        self.undo_log.0 = Some(log);
     }
 
     /// Stops recording changes, and returns the undo log if one was started.
@@ -151,13 +153,13 @@ impl Large {
         self.undo_log.0.take()
     }
 
-    /// Reverts the changes in the most recent undo log. Items that an earlier log has [saved](trail::SavedItems) are
+    /// Reverts the changes in the most recent undo log. Items that an earlier log has [saved](undo_log::SavedItems) are
     /// restored only when that log is undone too.
-    pub(crate) fn undo(&mut self, trail: UndoLog) {
-        for step in trail.into_steps() {
+    pub(crate) fn undo(&mut self, log: UndoLog) {
+        for step in log.into_steps() {
             match step {
                 UndoStep::Added { sort_key: order, name } => _ = self.remove((order, &name)),
-                UndoStep::Dropped { sort_key: order, name_size, bytes } => {
+                UndoStep::Removed { sort_key: order, name_size, bytes } => {
                     let (name, value) = bytes.split_at(name_size);
                     self.put(Item { order, name, value });
                 }
@@ -183,17 +185,21 @@ impl Large {
     }
 
     /// Starts an incremental search for the element `name` in a hash, set or sorted set.
-    pub(crate) fn search_for<'a>(&'a self, name: &'a [u8]) -> Option<Search<'a>> {
-        Search::begin(&self.items, tree_key(self.kind, name))
+    pub(crate) fn search_for<'a>(&'a self, name: &'a [u8]) -> Option<TreeSearch<'a>> {
+        TreeSearch::begin(&self.items, tree_key(self.kind, name))
     }
 
-    pub(crate) fn search_score_index<'a>(&'a self, member: Item<'a>) -> Option<Search<'a>> {
-        Search::begin(&self.secondary_index, item_by_score(member).key())
+    pub(crate) fn search_score_index<'a>(&'a self, member: Item<'a>) -> Option<TreeSearch<'a>> {
+        TreeSearch::begin(&self.secondary_index, item_by_score(member).key())
     }
 
-    /// Begins a search for the place that a sorted set's member would have with this score.
-    pub(crate) fn search_for_score<'a>(&'a self, score: f64, name: &'a [u8]) -> Option<Search<'a>> {
-        Search::begin(&self.secondary_index, (score::sort_key(score), name))
+    /// Starts a search for the position that a sorted set member would have with this score.
+    pub(crate) fn search_for_score<'a>(
+        &'a self,
+        score: f64,
+        name: &'a [u8],
+    ) -> Option<TreeSearch<'a>> {
+        TreeSearch::begin(&self.secondary_index, (score::sort_key(score), name))
     }
 
     /// Returns the tree that defines the ranks seen by commands: the score index for a sorted set.
@@ -218,13 +224,13 @@ impl Large {
         let (before, Self { kind, items, secondary_index, totals, undo_log, .. }) =
             (self.len(), self);
         items.put_prebuilt(new, &mut |old| {
-            if let Some(trail) = &mut undo_log.0 {
-                trail.record_overwrite(old, item);
+            if let Some(log) = &mut undo_log.0 {
+                log.record_overwrite(old, item);
             }
             account_removal(*kind, old, totals, secondary_index);
         });
-        if let Some(trail) = undo_log.0.as_mut().filter(|_| items.len() > before) {
-            trail.record_insert(item);
+        if let Some(log) = undo_log.0.as_mut().filter(|_| items.len() > before) {
+            log.record_insert(item);
         }
         totals.hash = totals.hash.wrapping_add(hash);
         totals.size += item.size();
@@ -245,11 +251,11 @@ impl Large {
     /// Removes the item with `key`, and returns whether it existed.
     pub(super) fn remove(&mut self, key: Key<'_>) -> bool {
         meter::charge_bytes(LOOKUP_CPU_COST, key.1.len());
-        let is_there = self.items.get(key).is_some();
-        if is_there {
+        let exists = self.items.get(key).is_some();
+        if exists {
             self.remove_and_account(|items, removed| items.remove_key(key, removed));
         }
-        is_there
+        exists
     }
 
     /// Returns whether to rebuild the collection from the kept ranges instead of removing the rest. Rebuilding needs
@@ -263,7 +269,7 @@ impl Large {
         kept <= (self.size() / 2).min(TRIM_COPY_BYTES_MAX).max(self.size() / 8)
     }
 
-    /// Keeps only the elements of these ranges of ranks, in time proportional to their number.
+    /// Keeps only the elements in the given position ranges, in time proportional to the number kept.
     pub(super) fn retain_ranges(&mut self, ranges: [Range<usize>; 2]) {
         let mut kept = Self::new(self.kind);
         for item in ranges.into_iter().flat_map(|ranks| self.rank_tree().items(ranks)) {
@@ -272,10 +278,10 @@ impl Large {
         }
         kept.lazy_free = self.lazy_free.clone();
         let mut old = std::mem::replace(self, kept);
-        if let Some(mut trail) = old.take_undo_log() {
+        if let Some(mut log) = old.take_undo_log() {
             let old_cost = old.memory_cost();
-            trail.record_rebuild(old, old_cost, self.memory_cost());
-            self.undo_log.0 = Some(trail);
+            log.record_rebuild(old, old_cost, self.memory_cost());
+            self.undo_log.0 = Some(log);
         }
     }
 
@@ -293,14 +299,14 @@ impl Large {
             let (hash, size) = sum(ranks.clone());
             (old.totals.hash.wrapping_sub(hash), old.size() - size)
         } else {
-            let [before, behind] = [0..ranks.start, ranks.end..self.len()].map(sum);
-            (before.0.wrapping_add(behind.0), before.1 + behind.1)
+            let [before, after] = [0..ranks.start, ranks.end..self.len()].map(sum);
+            (before.0.wrapping_add(after.0), before.1 + after.1)
         };
         meter::charge(BULK_REMOVE_CPU_COST);
         self.items.remove_range(ranks);
         let costs = [old.memory_cost(), self.memory_cost()];
-        if let Some(trail) = &mut self.undo_log.0 {
-            trail.record_bulk_removal(old, costs);
+        if let Some(log) = &mut self.undo_log.0 {
+            log.record_bulk_removal(old, costs);
         }
     }
 
@@ -316,8 +322,8 @@ impl Large {
             return ranks.rev().for_each(|rank| self.remove_at(rank));
         }
         for item in self.items.items(ranks.clone()).rev() {
-            if let Some(trail) = &mut self.undo_log.0 {
-                trail.record_removal(item);
+            if let Some(log) = &mut self.undo_log.0 {
+                log.record_removal(item);
             }
             account_removal(self.kind, item, &mut self.totals, &mut self.secondary_index);
             self.charge_change_cost(item.size());
@@ -341,8 +347,8 @@ impl Large {
         let (before, Self { kind, items, secondary_index, totals, undo_log, .. }) =
             (self.size(), &mut *self);
         remove(items, &mut |old| {
-            if let Some(trail) = &mut undo_log.0 {
-                trail.record_removal(old);
+            if let Some(log) = &mut undo_log.0 {
+                log.record_removal(old);
             }
             account_removal(*kind, old, totals, secondary_index);
         });
@@ -351,12 +357,12 @@ impl Large {
 
     /// Inserts an element into a list, before the one at `rank`.
     pub(super) fn insert(&mut self, rank: usize, value: &[u8]) {
-        let mut reach = 0;
+        let mut radius = 0;
         let (window, (first, step)) = loop {
-            let window = rank.saturating_sub(reach)..self.len().min(rank + reach);
+            let window = rank.saturating_sub(radius)..self.len().min(rank + radius);
             match self.respace_sort_keys(&window) {
                 Some(labels) => break (window, labels),
-                None => reach = (reach * 2).max(1),
+                None => radius = (radius * 2).max(1),
             }
         };
         if window.is_empty() {
@@ -433,7 +439,7 @@ impl Drop for Large {
     }
 }
 
-fn account_removal(kind: Kind, item: Item<'_>, totals: &mut Totals, index: &mut Tree) {
+fn account_removal(kind: Kind, item: Item<'_>, totals: &mut ElementTotals, index: &mut Tree) {
     totals.hash = totals.hash.wrapping_sub(item_hash(item));
     totals.size -= item.size();
     if kind == Kind::SortedSet {

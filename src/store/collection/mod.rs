@@ -6,11 +6,12 @@
 //!
 //! Each operation is charged to the meter, by elements and bytes and never by a tree's shape.
 
+mod deadline_order;
 mod deadlines;
-mod digits;
 mod element;
 mod fields;
 mod footprint;
+mod int_set;
 mod large;
 mod packed;
 mod parts;
@@ -19,22 +20,21 @@ mod rdb_parts;
 mod score;
 mod sharing;
 mod stream;
-mod timed;
-mod trail;
+mod undo_log;
 mod validation;
 mod value;
 
+pub use self::deadline_order::HashField;
 pub use self::element::{Element, Kind};
 pub(crate) use self::large::{Large, LargeRef, UndoLog};
 pub use self::parts::{DiffCursor, Format};
 pub(crate) use self::parts::{PART_BYTES_MAX, encode_string_part, hash_of_string, keyed_hash};
 pub(crate) use self::rdb_parts::{PartSource, write_parts};
 pub use self::stream::{
-    Consumer, ConsumerId, Delivery, EntryFields, EntryFinder, Group, Header, LagCounters,
-    StreamEntry, Update,
+    Consumer, ConsumerId, Delivery, EntryFields, EntryFinder, Group, LagCounters, PendingUpdate,
+    StreamEntry, StreamHeader,
 };
-pub use self::timed::Field;
-pub(crate) use self::trail::SavedItems;
+pub(crate) use self::undo_log::SavedItems;
 pub use self::value::Collection;
 pub(crate) use self::value::Storage;
 

@@ -54,10 +54,10 @@ pub(super) fn splice(
     // The CPU cost charged here also covers the searches that precede a splice.
     sunstar_meter::charge_bytes(20 + 3 * element_count(bytes) as u64, bytes.len());
     let count = element_count(bytes) - ranks.len() + usize::from(new.is_some());
-    let mut run = elements(kind, bytes);
+    let mut iter = elements(kind, bytes);
     let [start, end] = [ranks.start, ranks.len()].map(|skipped| {
-        run.by_ref().take(skipped).for_each(drop);
-        bytes.len() - run.rest.len()
+        iter.by_ref().take(skipped).for_each(drop);
+        bytes.len() - iter.rest.len()
     });
     let added = new.map_or(0, |it| it.name.len() + it.value.len() + 4);
     let mut spliced = Vec::with_capacity(bytes.len() + added);

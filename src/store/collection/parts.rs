@@ -140,7 +140,7 @@ impl Format {
             0x40.. => return None,
             _ => Kind::PACKABLE[usize::from(flags >> 2 & 3)],
         };
-        let form = match flags & 0x30 {
+        let format = match flags & 0x30 {
             0 => return (flags & Self::FLAGS_MASK == 0).then_some(Self::String),
             0x10 => return is_valid_packed(kind, value).then_some(Self::Packed(kind)),
             0x20 => Self::FirstPart(kind),
@@ -149,7 +149,7 @@ impl Format {
         while !value.is_empty() {
             take_change(kind, &mut value)?;
         }
-        Some(form)
+        Some(format)
     }
 
     /// Returns the value's contribution to its key's hash, assuming that it replaces no element. `key` hashes the name.
@@ -178,8 +178,8 @@ impl Format {
     }
 }
 
-/// The hash of a large collection under a key. It is linear in the `sum` of the elements' hashes, so parts add up
-/// and renaming looks at no element.
+/// Returns the hash of a large collection under a key. It is linear in the `sum` of the element hashes, so the hashes
+/// of parts add up, and renaming the key reads no element.
 #[inline]
 pub(crate) fn keyed_hash(key: u64, kind: Kind, sum: u64) -> u64 {
     content_hash::of_words(key, &[kind as u64]).wrapping_add(sum.wrapping_mul(key | 1))
@@ -187,8 +187,8 @@ pub(crate) fn keyed_hash(key: u64, kind: Kind, sum: u64) -> u64 {
 
 /// Returns the hash of a long string under a key. It is linear in `hash`, so the hashes of parts add up.
 pub(crate) fn hash_of_string(key: u64, hash: u64) -> u64 {
-    let form = Format::FirstStringPart.flags().into();
-    content_hash::of_words(key, &[form]).wrapping_add(hash.wrapping_mul(key | 1))
+    let format = Format::FirstStringPart.flags().into();
+    content_hash::of_words(key, &[format]).wrapping_add(hash.wrapping_mul(key | 1))
 }
 
 /// Encodes the next part of a long string's diff from `earlier`. Also returns where to continue, if anywhere.
@@ -202,8 +202,8 @@ pub(crate) fn encode_string_part(
     let earlier = earlier.filter(|it| it.len() <= string.len());
     let is_first = earlier.is_none() && at == DiffCursor::default();
     let (part, next) = string.encode_part(earlier, at.new_rank, about_bytes.min(PART_TARGET_BYTES));
-    let form = if is_first { Format::FirstStringPart } else { Format::NextStringPart };
-    (form, part, next.map(|new_rank| DiffCursor { new_rank, ..at }))
+    let format = if is_first { Format::FirstStringPart } else { Format::NextStringPart };
+    (format, part, next.map(|new_rank| DiffCursor { new_rank, ..at }))
 }
 
 impl Large {
@@ -219,10 +219,10 @@ impl Large {
     }
 
     fn apply_chunk(&mut self, chunk: Chunk<'_>) {
-        let Some((outline, bytes, hash)) = assemble_item(&mut self.partial_item, chunk) else {
+        let Some((header, bytes, hash)) = assemble_item(&mut self.partial_item, chunk) else {
             return;
         };
-        let ItemHeader { is_put, sort_key, name_value_lens } = outline;
+        let ItemHeader { is_put, sort_key, name_value_lens } = header;
         let (name, value) = bytes.split_at(name_value_lens[0]);
         let item = to_item(self.kind, sort_key, Element { name, value });
         if !is_put {
@@ -243,7 +243,7 @@ impl Large {
         let earlier = earlier.filter(|it| it.kind == self.kind && it.len() / 2 <= self.len());
         let earlier = earlier.filter(|it| it.partial_item.is_none() && self.partial_item.is_none());
         let is_first = earlier.is_none() && at == DiffCursor::default();
-        let form =
+        let format =
             if is_first { Format::FirstPart(self.kind) } else { Format::NextPart(self.kind) };
         let nothing = Self::new(self.kind);
         let earlier = earlier.unwrap_or(&nothing);
@@ -255,7 +255,7 @@ impl Large {
                 let rest = self.write_chunks(earlier, at, source, number, size, &mut part);
                 at.pending_chunks = rest.map(|number| (source, number));
                 if source == ChunkSource::PartialItem {
-                    return (form, part, rest.map(|_| at));
+                    return (format, part, rest.map(|_| at));
                 }
             }
             if at == end || part.len() >= size {
@@ -270,10 +270,10 @@ impl Large {
             at.pending_chunks = Some((ChunkSource::PartialItem, 0));
             if part.is_empty() {
                 let (_, part, next) = self.encode_part(None, at, about_bytes);
-                return (form, part, next);
+                return (format, part, next);
             }
         }
-        (form, part, (at != end).then_some(at))
+        (format, part, (at != end).then_some(at))
     }
 
     /// Writes chunks, starting at `first`, until the part has `size` bytes. Returns the next chunk's number, if any.
@@ -305,16 +305,17 @@ impl Large {
 
     /// Encodes differences until the end of a leaf, an element that needs chunking, or an output of `size` bytes.
     fn compare_leaves(&self, earlier: &Self, at: &mut DiffCursor, size: usize, part: &mut Vec<u8>) {
-        let mut olds = earlier.items.rest_of_leaf(at.old_rank).peekable();
-        let mut news = self.items.rest_of_leaf(at.new_rank).peekable();
+        let mut old_items = earlier.items.rest_of_leaf(at.old_rank).peekable();
+        let mut new_items = self.items.rest_of_leaf(at.new_rank).peekable();
         while part.len() < size && at.pending_chunks.is_none() {
-            let key = match (olds.peek(), news.peek()) {
+            let key = match (old_items.peek(), new_items.peek()) {
                 (Some(old), Some(new)) => old.key().min(new.key()),
                 (Some(old), None) if at.new_rank == self.len() => old.key(),
                 (None, Some(new)) if at.old_rank == earlier.len() => new.key(),
                 _ => return,
             };
-            let [old, new] = [&mut olds, &mut news].map(|it| it.next_if(|it| it.key() == key));
+            let [old, new] =
+                [&mut old_items, &mut new_items].map(|it| it.next_if(|it| it.key() == key));
             at.old_rank += usize::from(old.is_some());
             at.new_rank += usize::from(new.is_some());
             match (old, new) {
@@ -335,15 +336,15 @@ impl Large {
     }
 }
 
-/// Adds a chunk to the partial item `held`. Returns the item's header, bytes and hash once it is complete.
+/// Adds a chunk to the partial item `partial`. Returns the item's header, bytes and hash once it is complete.
 fn assemble_item(
-    held: &mut Option<Box<PartialItem>>,
+    partial: &mut Option<Box<PartialItem>>,
     chunk: Chunk<'_>,
 ) -> Option<(ItemHeader, Vec<u8>, u64)> {
-    *held = PartialItem::add_chunk(held.take().map(|held| *held), chunk).map(Box::new);
-    let whole = held.take_if(|it| it.is_complete())?;
-    let (hash, (outline, bytes)) = (whole.hash(), whole.finish());
-    Some((outline, bytes, hash))
+    *partial = PartialItem::add_chunk(partial.take().map(|partial| *partial), chunk).map(Box::new);
+    let whole = partial.take_if(|it| it.is_complete())?;
+    let (hash, (header, bytes)) = (whole.hash(), whole.finish());
+    Some((header, bytes, hash))
 }
 
 /// A streaming decoder for a large collection. It buffers at most one chunked element instead of the whole collection.
@@ -363,11 +364,11 @@ impl PartReader {
         part: &[u8],
         mut visit: impl FnMut(&[Item<'_>]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut run = Vec::new();
+        let mut batch = Vec::new();
         for change in decode_changes(self.kind, part) {
             let whole = match change {
                 Change::Put(item) => {
-                    run.push(item);
+                    batch.push(item);
                     None
                 }
                 Change::Remove(_) => None,
@@ -381,11 +382,11 @@ impl PartReader {
             let (name, value) = bytes.split_at(name_value_lens[0]);
             let item = Item { order, name, value };
             if is_valid_item(self.kind, item) {
-                visit(&std::mem::take(&mut run))?;
+                visit(&std::mem::take(&mut batch))?;
                 visit(&[item])?;
             }
         }
-        visit(&run)
+        visit(&batch)
     }
 }
 
@@ -393,8 +394,8 @@ impl PartReader {
 fn has_deadlines(mut part: &[u8]) -> bool {
     while let [change, rest @ ..] = part {
         if matches!(*change, PUT_ITEM | REMOVE_ITEM) {
-            let mut run = PackedIter { kind: Kind::Hash, rest };
-            part = if run.next().is_some() { run.rest } else { &[] };
+            let mut iter = PackedIter { kind: Kind::Hash, rest };
+            part = if iter.next().is_some() { iter.rest } else { &[] };
             continue;
         }
         match take_change(Kind::Hash, &mut part) {
@@ -455,9 +456,9 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
         (_, Kind::List) => (change, reader.u64().ok()?),
         _ => (change, 0),
     };
-    let mut run = PackedIter { kind, rest: reader.0 };
-    let item = Some(to_item(kind, label, run.next()?)).filter(|item| !item.needs_chunking())?;
-    *part = run.rest;
+    let mut iter = PackedIter { kind, rest: reader.0 };
+    let item = Some(to_item(kind, label, iter.next()?)).filter(|item| !item.needs_chunking())?;
+    *part = iter.rest;
     match change {
         _ if kind == Kind::Stream && is_packed != stream::is_packed(item.name) => None,
         PUT_ITEM if is_valid_item(kind, item) => Some(Change::Put(item)),

@@ -6,7 +6,7 @@ use sunstar_rdb as rdb;
 use sunstar_rdb::{StreamId, Type};
 
 use super::element::Kind;
-use super::stream::Header;
+use super::stream::StreamHeader;
 use super::value::Collection;
 
 impl Kind {
@@ -78,12 +78,12 @@ impl Collection<'_> {
                 Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),
                 Kind::Stream if own.is_empty() => {
                     let last_id = StreamId::from_bytes(value);
-                    own.set_header(Header { last_id, ..Header::default() });
+                    own.set_header(StreamHeader { last_id, ..StreamHeader::default() });
                 }
                 Kind::Hash => _ = own.put_with_deadline(name, value, deadline),
                 Kind::Stream => {
-                    let texts = arguments_of(value).unwrap_or_default();
-                    own.add_entry(StreamId::from_bytes(name), &texts, rules);
+                    let strings = arguments_of(value).unwrap_or_default();
+                    own.add_entry(StreamId::from_bytes(name), &strings, rules);
                 }
                 Kind::Set => _ = own.put(name, value),
             }

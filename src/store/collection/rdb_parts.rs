@@ -30,19 +30,19 @@ pub(crate) fn write_parts(
     if kind == Kind::Stream {
         return write_stream(writer, key, expiry_ms, parts);
     }
-    let mut outline = CollectionSummary::new(kind.to_rdb());
+    let mut summary = CollectionSummary::new(kind.to_rdb());
     read_items(kind, parts, &mut |items| {
-        outline.add(rdb_elements(kind, items, ahead_ms));
+        summary.add(rdb_elements(kind, items, ahead_ms));
         Ok(())
     })?;
     let state = StreamState::default();
-    let mut open = writer.begin_collection(key, &outline, &state, expiry_ms);
+    let mut open = writer.begin_collection(key, &summary, &state, expiry_ms);
     read_items(kind, parts, &mut |items| {
-        let mut run = rdb_elements(kind, items, ahead_ms);
+        let mut batch = rdb_elements(kind, items, ahead_ms);
         if kind != Kind::SortedSet {
-            return open.add(run);
+            return open.add(batch);
         }
-        run.try_for_each(|member| {
+        batch.try_for_each(|member| {
             let score = Element { name: member.name, value: member.value }.score();
             open.add([rdb::Element { value: &score.to_le_bytes(), ..member }].into_iter())
         })
@@ -63,16 +63,16 @@ fn write_stream(
         others.for_each(|&it| rest.make_large().put(it));
         Ok(())
     })?;
-    let (mut outline, mut is_disputed) = (CollectionSummary::new(rdb::Type::Stream), false);
-    read_entries(&rest, parts, &mut |run| {
-        outline.add(run.iter().copied());
-        is_disputed |= run.iter().any(rdb::Element::has_versioned_encoding);
+    let (mut summary, mut is_disputed) = (CollectionSummary::new(rdb::Type::Stream), false);
+    read_entries(&rest, parts, &mut |batch| {
+        summary.add(batch.iter().copied());
+        is_disputed |= batch.iter().any(rdb::Element::has_versioned_encoding);
         Ok(())
     })?;
-    outline.set_last_id(rest.header().last_id);
+    summary.set_last_id(rest.header().last_id);
     let state = rest.stream_state();
-    let mut open = writer.begin_collection(key, &outline, &state, expiry_ms);
-    read_entries(&rest, parts, &mut |run| open.add(run.iter().copied()))?;
+    let mut open = writer.begin_collection(key, &summary, &state, expiry_ms);
+    read_entries(&rest, parts, &mut |batch| open.add(batch.iter().copied()))?;
     open.end(&state).map(|()| is_disputed)
 }
 
@@ -97,8 +97,8 @@ fn read_entries(
                 .decode_entries(items)
                 .map(|it| (it.id.to_bytes(), it.fields.to_unpacked()))
                 .collect();
-            let run = plain.iter().map(|(name, value)| rdb::Element { name, value, deadline: 0 });
-            visit(&run.collect::<Vec<_>>())
+            let batch = plain.iter().map(|(name, value)| rdb::Element { name, value, deadline: 0 });
+            visit(&batch.collect::<Vec<_>>())
         })
     })
 }

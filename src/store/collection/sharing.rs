@@ -16,13 +16,13 @@ impl Large {
         let ranks = (0..count).map(|sample| (2 * sample + 1) * len / (2 * count));
         let copied = ranks.filter(|&rank| rank < len).filter(|&rank| {
             let item = self.items.at(rank);
-            let is_same = |its: Item<'_>| std::ptr::eq(its.name, item.name);
+            let is_same = |other: Item<'_>| std::ptr::eq(other.name, item.name);
             if item.name.len() as u64 <= SAMPLE_BYTES {
                 return !later.items.get(item.key()).is_some_and(is_same);
             }
             // Search by the name's hash, which rarely collides, to avoid comparing a long name in full.
             let from = later.items.items(later.items.rank((item.order, &[]))..later.len());
-            !from.take_while(|its| its.order == item.order).any(is_same)
+            !from.take_while(|other| other.order == item.order).any(is_same)
         });
         cost / samples * copied.count() as u64
     }

@@ -13,13 +13,13 @@ fn to_large_collection(collection: &Collection<'_>) -> Large {
 }
 
 /// Updates `copy` with the diff from `earlier` to `source`, and advances `earlier`. Returns the diff's bytes.
-fn catch_up(copy: &mut Large, earlier: &mut Large, source: &Collection<'_>) -> usize {
+fn apply_diff(copy: &mut Large, earlier: &mut Large, source: &Collection<'_>) -> usize {
     let later = to_large_collection(source);
     let (mut next, mut bytes) = (Some(DiffCursor::default()), 0);
     while let Some(at) = next {
-        let (form, part, rest) = later.encode_part(Some(earlier), at, 700);
-        assert_eq!(Format::validate(form.flags(), &part), Some(form));
-        if form == Format::FirstPart(later.kind) {
+        let (format, part, rest) = later.encode_part(Some(earlier), at, 700);
+        assert_eq!(Format::validate(format.flags(), &part), Some(format));
+        if format == Format::FirstPart(later.kind) {
             *copy = Large::new(later.kind);
         }
         copy.apply_part(&part);
@@ -57,7 +57,7 @@ fn a_list_holds_what_a_vector_would() {
             if step % 300 == 0 {
                 let reversed = list.iter().rev().map(|it| it.value);
                 assert!(reversed.eq(model.iter().rev()), "seed {seed}, step {step}");
-                catch_up(&mut copy, &mut earlier, &list);
+                apply_diff(&mut copy, &mut earlier, &list);
             }
         }
     }
@@ -85,7 +85,7 @@ fn a_sorted_set_holds_what_a_map_would() {
                 assert!(members.eq(sorted.iter().map(|it| it.1)), "seed {seed}");
                 let below = sorted.iter().filter(|it| it.0 < score).count();
                 assert_eq!(set.count_below_score(score.into()), below);
-                catch_up(&mut copy, &mut earlier, &set);
+                apply_diff(&mut copy, &mut earlier, &set);
             }
         }
     }
@@ -98,7 +98,7 @@ fn a_large_element_is_not_copied_when_its_neighbours_change() {
         let (mut hash, mut model) = (Collection::new(Kind::Hash), BTreeMap::new());
         let (mut earlier, mut copy) = (Large::new(Kind::Hash), Large::new(Kind::Hash));
         hash.put(b"large", &vec![7; 20_000]);
-        let place = hash.get(b"large").unwrap().as_ptr();
+        let address = hash.get(b"large").unwrap().as_ptr();
         for step in 0..3_000 {
             let name = rng.u32(..if seed < 2 { 12 } else { 300 }).to_string().into_bytes();
             if rng.u8(..3) == 0 {
@@ -111,10 +111,10 @@ fn a_large_element_is_not_copied_when_its_neighbours_change() {
             if step % 300 == 0 {
                 assert_eq!(hash.len(), model.len() + 1, "seed {seed}");
                 assert!(model.iter().all(|(name, value)| hash.get(name) == Some(value)));
-                catch_up(&mut copy, &mut earlier, &hash);
+                apply_diff(&mut copy, &mut earlier, &hash);
             }
         }
-        assert_eq!(hash.get(b"large").unwrap().as_ptr(), place, "seed {seed}");
+        assert_eq!(hash.get(b"large").unwrap().as_ptr(), address, "seed {seed}");
     }
 }
 
@@ -132,7 +132,7 @@ fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
                 0..4 => assert_eq!(hash.remove(&name), model.remove(&name).is_some()),
                 4..8 => {
                     hash.set_deadline(&name, deadline);
-                    model.entry(name).and_modify(|(_, held)| *held = deadline);
+                    model.entry(name).and_modify(|(_, stored)| *stored = deadline);
                 }
                 8 => _ = hash.remove_expired(rng.usize(..30)),
                 _ => assert_eq!(
@@ -141,7 +141,7 @@ fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
                 ),
             }
             if step % 100 == 8 {
-                catch_up(&mut copy, &mut earlier, &hash);
+                apply_diff(&mut copy, &mut earlier, &hash);
                 now_ms += 1;
                 let expired = earlier.count_expired(now_ms);
                 assert_eq!(copy.count_expired(now_ms), expired, "seed {seed}");
@@ -175,7 +175,7 @@ fn check_fields(hash: &Collection<'_>, model: &BTreeMap<Vec<u8>, (Vec<u8>, u64)>
 
 #[test]
 fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
-    let (mut list, form) = (Large::new(Kind::List), Format::NextPart(Kind::List));
+    let (mut list, format) = (Large::new(Kind::List), Format::NextPart(Kind::List));
     let chunk = |[name, value, number]: [u32; 3], bytes: usize| {
         let words = [name, value, number].map(u32::to_le_bytes);
         [&[3][..], &[9; 8], words.as_flattened(), &vec![7; bytes]].concat()
@@ -187,7 +187,7 @@ fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
         ([0, size, 17], 0),
         ([0, size, 15], 1),
     ] {
-        assert_eq!(Format::validate(form.flags(), &chunk(words, bytes)), None, "{words:?}");
+        assert_eq!(Format::validate(format.flags(), &chunk(words, bytes)), None, "{words:?}");
     }
     let all = || (0..16).flat_map(|number| chunk([0, size, number], 1 << 16));
     let end = chunk([0, size, 16], 1);
@@ -205,7 +205,7 @@ fn a_queue_shares_its_middle_with_an_earlier_version() {
     list.remove_range(0..1);
     list.insert(list.len(), b"job");
     let later = to_large_collection(&list);
-    assert_eq!(catch_up(&mut copy, &mut earlier.clone(), &list), 10 + 13);
+    assert_eq!(apply_diff(&mut copy, &mut earlier.clone(), &list), 10 + 13);
     assert!((1..20_000).any(|rank| earlier.items.shared_len(rank, &later.items, rank - 1) > 400));
 }
 
@@ -223,16 +223,16 @@ fn a_list_is_relabelled_when_labels_run_out() {
 fn a_scan_returns_all_stable_members_despite_changes() {
     let mut set = Collection::new(Kind::Set);
     (0..2_000_u32).for_each(|number| _ = set.add(&number.to_be_bytes()));
-    let (mut met, mut cursor) = (BTreeSet::new(), 0);
+    let (mut seen, mut cursor) = (BTreeSet::new(), 0);
     for step in 1_000_u32.. {
-        cursor = set.scan(cursor, |member| met.insert(member.unwrap().name.to_vec()));
+        cursor = set.scan(cursor, |member| seen.insert(member.unwrap().name.to_vec()));
         set.remove(&step.to_be_bytes());
         set.add(&(step + 9_000).to_be_bytes());
         if cursor == 0 {
             break;
         }
     }
-    assert!((0..1_000_u32).all(|number| met.contains(&number.to_be_bytes()[..])));
+    assert!((0..1_000_u32).all(|number| seen.contains(&number.to_be_bytes()[..])));
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn malformed_values_are_refused() {
         (part, b"\x03\x01a\0"),
         (part, b"\x01\x02a"),
     ];
-    for (form, value) in cases {
-        assert_eq!(Format::validate(form.flags(), value), None, "{value:?}");
+    for (format, value) in cases {
+        assert_eq!(Format::validate(format.flags(), value), None, "{value:?}");
     }
 }

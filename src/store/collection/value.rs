@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use sunstar_meter as meter;
 
+use super::deadline_order::FieldIter;
 use super::element::{Element, Kind};
 use super::large::{self, LOOKUP_CPU_COST, Large, LargeRef};
-use super::timed::FieldIter;
-use super::{digits, packed, score};
+use super::{int_set, packed, score};
 use crate::allocation::MemoryCost;
 use crate::tree::{ItemIter, Key};
 
@@ -53,8 +53,8 @@ impl<'a> Collection<'a> {
 
     #[inline]
     pub(crate) fn from_packed(kind: Kind, bytes: &'a [u8]) -> Self {
-        let bytes = if digits::is_compressed(bytes) {
-            digits::decompress(bytes).into()
+        let bytes = if int_set::is_compressed(bytes) {
+            int_set::decompress(bytes).into()
         } else {
             bytes.into()
         };
@@ -66,7 +66,7 @@ impl<'a> Collection<'a> {
     pub(crate) fn into_storage(self) -> Storage<'a> {
         match self.storage {
             Storage::Packed(set) if self.kind == Kind::Set && packed::has_only_integers(&set) => {
-                Storage::Packed(digits::compress(&set).into())
+                Storage::Packed(int_set::compress(&set).into())
             }
             storage => storage,
         }
@@ -318,7 +318,7 @@ impl Collection<'_> {
         if self.has_deadlines() {
             return self.remove_field(name);
         }
-        let was_there = match &mut self.storage {
+        let existed = match &mut self.storage {
             Storage::Packed(bytes) => {
                 meter::charge(VISIT_CPU_COST + packed::element_count(bytes) as u64);
                 let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
@@ -326,8 +326,8 @@ impl Collection<'_> {
             }
             Storage::Large(large) => large.to_mut().remove(large::tree_key(self.kind, name)),
         };
-        self.is_changed |= was_there;
-        was_there
+        self.is_changed |= existed;
+        existed
     }
 
     /// Inserts an element into a list, before the one at `rank`.

@@ -43,11 +43,11 @@ impl KeyChangeLog {
         self.entries.push(Change::Any);
     }
 
-    /// Attributes the changes from position `from` on to the command at log position `place`.
-    pub fn attribute_to_command(&mut self, place: (GroupId, Index, u32), from: usize) {
+    /// Attributes the changes from position `from` on to the command at log position `position`.
+    pub fn attribute_to_command(&mut self, position: (GroupId, Index, u32), from: usize) {
         for change in self.entries.iter_mut().skip(from) {
             if let Change::Key { by, .. } = change {
-                *by = Some(place);
+                *by = Some(position);
             }
         }
     }
@@ -79,8 +79,8 @@ mod tests {
         changes.attribute_to_command((GroupId(1), Index(2), 3), 1);
         let key = |key: &[u8], by| Change::Key { key: key.to_vec(), by };
         assert_eq!(changes.take(), [key(b"a", None), key(b"b", by)]);
-        let many = TRACKED_BYTES_MAX / KEY_OVERHEAD;
-        (0..many).for_each(|_| changes.add_key(b"many"));
+        let count = TRACKED_BYTES_MAX / KEY_OVERHEAD;
+        (0..count).for_each(|_| changes.add_key(b"many"));
         assert_eq!(changes.take(), [Change::Any]);
         changes.add_key(b"a");
         assert_eq!(changes.take(), [key(b"a", None)]);

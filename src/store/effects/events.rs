@@ -104,12 +104,12 @@ impl EventRecorder {
         std::mem::take(&mut self.removed_streams)
     }
 
-    /// Collects further key changes in `touches`, or stops collecting if it is `None`. Returns the previous list.
+    /// Collects further key changes in `changes`, or stops collecting if it is `None`. Returns the previous list.
     pub const fn replace_changes(
         &mut self,
-        touches: Option<Vec<KeyChange>>,
+        changes: Option<Vec<KeyChange>>,
     ) -> Option<Vec<KeyChange>> {
-        std::mem::replace(&mut self.key_changes, touches)
+        std::mem::replace(&mut self.key_changes, changes)
     }
 
     #[inline]
@@ -118,10 +118,11 @@ impl EventRecorder {
         EventSavepoint { event_count: self.events.len(), memory_bytes, long_message_bytes }
     }
 
-    /// Discards the events recorded since `mark`.
-    pub(crate) fn truncate(&mut self, mark: EventSavepoint) {
-        self.events.truncate(mark.event_count);
-        (self.memory_bytes, self.long_message_bytes) = (mark.memory_bytes, mark.long_message_bytes);
+    /// Discards the events recorded since `savepoint`.
+    pub(crate) fn truncate(&mut self, savepoint: EventSavepoint) {
+        self.events.truncate(savepoint.event_count);
+        (self.memory_bytes, self.long_message_bytes) =
+            (savepoint.memory_bytes, savepoint.long_message_bytes);
     }
 
     /// Appends the recorded events to `events`. They still count towards the limit until `take_events` is called.
@@ -148,11 +149,11 @@ impl EventRecorder {
         if !self.is_enabled {
             return;
         }
-        let is_apart =
+        let is_long =
             message.len() > VALUE_MAX && self.long_message_bytes + message.len() <= LONG_VALUE_MAX;
-        let apart = if is_apart { message.len() } else { 0 };
-        self.long_message_bytes += apart;
-        if self.try_reserve(channel.len() + message.len() - apart) {
+        let long_bytes = if is_long { message.len() } else { 0 };
+        self.long_message_bytes += long_bytes;
+        if self.try_reserve(channel.len() + message.len() - long_bytes) {
             let (channel, message) = (channel.to_vec(), message.to_vec());
             self.events.push(Event::Message { is_sharded, channel, message });
         }

@@ -62,14 +62,14 @@ pub(crate) fn of_value(key: u64, value: &[u8]) -> u64 {
 pub(crate) fn of_value_suffix(key: u64, value: &[u8], position: usize) -> u64 {
     let first = position / 8;
     let (words, tail) = value[first * 8..].as_chunks();
-    let mut place = key.wrapping_add((first as u64).wrapping_mul(POSITION_STEP));
+    let mut salt = key.wrapping_add((first as u64).wrapping_mul(POSITION_STEP));
     let mut sum = fold_mul(key ^ FINISH_MIX, value.len() as u64 ^ LENGTH_MIX);
     for &word in words {
-        sum = sum.wrapping_add(fold_mul(place ^ u64::from_le_bytes(word), WORD_MIX));
-        place = place.wrapping_add(POSITION_STEP);
+        sum = sum.wrapping_add(fold_mul(salt ^ u64::from_le_bytes(word), WORD_MIX));
+        salt = salt.wrapping_add(POSITION_STEP);
     }
     if !tail.is_empty() {
-        sum = sum.wrapping_add(fold_mul(place ^ load_partial_word(tail), WORD_MIX));
+        sum = sum.wrapping_add(fold_mul(salt ^ load_partial_word(tail), WORD_MIX));
     }
     sum
 }
@@ -81,23 +81,23 @@ pub(crate) fn of_value_range(key: u64, value: &[u8], start: usize, end: usize) -
         let bytes = &value[word * 8..value.len().min(word * 8 + 8)];
         let mut word_bytes = [0; 8];
         word_bytes[..bytes.len()].copy_from_slice(bytes);
-        let place = key.wrapping_add((word as u64).wrapping_mul(POSITION_STEP));
-        fold_mul(place ^ u64::from_le_bytes(word_bytes), WORD_MIX)
+        let salt = key.wrapping_add((word as u64).wrapping_mul(POSITION_STEP));
+        fold_mul(salt ^ u64::from_le_bytes(word_bytes), WORD_MIX)
     });
     words.fold(0, u64::wrapping_add)
 }
 
 /// Hashes `bytes` at offset `position` (a multiple of 8) of a long string. Zero words add nothing, so gaps can be skipped.
 pub(crate) fn of_sparse_bytes(position: usize, bytes: &[u8]) -> u64 {
-    let hash = |place: u64, word: u64| if word == 0 { 0 } else { fold_mul(place ^ word, WORD_MIX) };
+    let hash = |salt: u64, word: u64| if word == 0 { 0 } else { fold_mul(salt ^ word, WORD_MIX) };
     let (words, tail) = bytes.as_chunks();
-    let (mut sum, mut place) =
+    let (mut sum, mut salt) =
         (0_u64, (position as u64 / 8).wrapping_mul(POSITION_STEP).wrapping_add(FINISH_MIX));
     for &word in words {
-        sum = sum.wrapping_add(hash(place, u64::from_le_bytes(word)));
-        place = place.wrapping_add(POSITION_STEP);
+        sum = sum.wrapping_add(hash(salt, u64::from_le_bytes(word)));
+        salt = salt.wrapping_add(POSITION_STEP);
     }
-    if tail.is_empty() { sum } else { sum.wrapping_add(hash(place, load_partial_word(tail))) }
+    if tail.is_empty() { sum } else { sum.wrapping_add(hash(salt, load_partial_word(tail))) }
 }
 
 /// Returns the contribution of a long string's length to its hash.
@@ -147,11 +147,11 @@ mod tests {
     #[test]
     fn hash_values_are_stable() {
         let text = b"sunstar, a sea star";
-        let of_first = |length: usize| of_bytes(1, &text[..length]);
-        assert_eq!(of_first(1), 9_512_985_204_167_281_278);
-        assert_eq!(of_first(7), 4_047_727_596_222_003_601);
-        assert_eq!(of_first(13), 17_130_155_142_815_021_202);
-        assert_eq!(of_first(19), 3_560_663_780_393_249_036);
+        let prefix_hash = |length: usize| of_bytes(1, &text[..length]);
+        assert_eq!(prefix_hash(1), 9_512_985_204_167_281_278);
+        assert_eq!(prefix_hash(7), 4_047_727_596_222_003_601);
+        assert_eq!(prefix_hash(13), 17_130_155_142_815_021_202);
+        assert_eq!(prefix_hash(19), 3_560_663_780_393_249_036);
         assert_eq!(of_words(1, &[2, 3]), 10_763_595_839_679_664_797);
         assert_eq!(
             of_sparse_bytes(8, text).wrapping_add(of_length(27)),

@@ -6,16 +6,16 @@ const SLOTS_PER_BLOCK: usize = 64;
 
 /// One value per slot. Unwritten slots have the default value.
 #[derive(Default)]
-pub(crate) struct BySlot<T> {
+pub(crate) struct SlotArray<T> {
     /// The lazily allocated blocks of values. Empty until the first write.
     blocks: Vec<Option<Box<[T; SLOTS_PER_BLOCK]>>>,
 }
 
-impl<T: Copy + Default> BySlot<T> {
+impl<T: Copy + Default> SlotArray<T> {
     #[inline]
     pub(crate) fn get(&self, slot: Slot) -> T {
-        let run = self.blocks.get(slot.position() / SLOTS_PER_BLOCK).and_then(Option::as_ref);
-        run.map_or_else(T::default, |run| run[slot.position() % SLOTS_PER_BLOCK])
+        let block = self.blocks.get(slot.position() / SLOTS_PER_BLOCK).and_then(Option::as_ref);
+        block.map_or_else(T::default, |block| block[slot.position() % SLOTS_PER_BLOCK])
     }
 
     #[inline]
@@ -23,8 +23,8 @@ impl<T: Copy + Default> BySlot<T> {
         if self.blocks.is_empty() {
             self.blocks.resize(usize::from(SLOT_COUNT) / SLOTS_PER_BLOCK, None);
         }
-        let run = &mut self.blocks[slot.position() / SLOTS_PER_BLOCK];
-        &mut run.get_or_insert_with(|| Box::new([T::default(); SLOTS_PER_BLOCK]))
+        let block = &mut self.blocks[slot.position() / SLOTS_PER_BLOCK];
+        &mut block.get_or_insert_with(|| Box::new([T::default(); SLOTS_PER_BLOCK]))
             [slot.position() % SLOTS_PER_BLOCK]
     }
 }

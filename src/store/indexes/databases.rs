@@ -13,7 +13,7 @@ use crate::table::{Name, Table};
 /// The name of the record with a slot's `SWAPDB` mapping. Without it, each database is stored under its own number.
 pub const DB_MAP: Name<'static> = Name::of_record(b"=");
 
-/// For each database, the number under which its keys are stored.
+/// Maps each client-visible database number to the number under which its keys are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct DatabaseMap(pub(crate) [u8; DATABASES as usize]);
 
@@ -25,7 +25,7 @@ pub(crate) type DatabaseSizes = [DatabaseSize; DATABASES as usize];
 
 /// Per-slot database statistics. Derived from the tables, so not stored in snapshots.
 #[derive(Clone, Default)]
-pub(crate) struct Databases {
+pub(crate) struct DatabaseStats {
     /// The database sizes of each slot. Stored database 0 is not counted, which keeps the common case free.
     pub(crate) sizes_by_slot: BTreeMap<Slot, DatabaseSizes>,
     /// The number of slots that have a `SWAPDB` mapping.
@@ -45,13 +45,13 @@ impl DatabaseMap {
         bytes.try_into().ok().filter(|_| seen == u16::MAX).map(Self)
     }
 
-    /// The number under which the keys of `database` are stored.
+    /// Maps a client-visible database number to the stored one, which `SWAPDB` may have changed.
     pub fn stored_number(self, database: u8) -> u8 {
         self.0[usize::from(database)]
     }
 }
 
-impl Databases {
+impl DatabaseStats {
     /// Updates the counts for a changed entry. `expiries` is `[old, new]`, where `None` means that the entry is absent.
     #[inline]
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, expiries: [Option<u64>; 2]) {

@@ -8,8 +8,8 @@ use std::mem;
 
 use sunstar_base::Slot;
 
-use super::by_slot::BySlot;
-use super::offsets::ClockOffsets;
+use super::by_slot::SlotArray;
+use super::clock_offsets::ClockOffsets;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SlotExpiries {
@@ -19,8 +19,8 @@ pub(crate) struct SlotExpiries {
 }
 
 #[derive(Default)]
-pub(crate) struct Expiries {
-    slots: BySlot<SlotExpiries>,
+pub(crate) struct ExpiryIndex {
+    slots: SlotArray<SlotExpiries>,
     /// The first deadline of each slot that has one, in the group's log time.
     first_deadlines: BTreeSet<(u64, Slot)>,
     /// The minimum of `first_deadlines`, cached because every command checks it.
@@ -32,7 +32,7 @@ pub(crate) struct Expiries {
     is_disabled: bool,
 }
 
-impl Expiries {
+impl ExpiryIndex {
     /// Creates an index that tracks no deadlines.
     pub(crate) fn disabled(clock_offsets: ClockOffsets) -> Self {
         Self { clock_offsets, is_disabled: true, ..Self::default() }
@@ -107,7 +107,7 @@ impl Expiries {
         self.first_deadlines.iter().copied()
     }
 
-    /// Whether some slot has a deadline up to this log time.
+    /// Returns whether any slot has an expiry deadline at or before this log time.
     #[inline]
     pub(crate) fn is_any_due(&self, now_ms: u64) -> bool {
         self.earliest_deadline.is_some_and(|earliest| earliest <= now_ms)
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn the_earliest_deadline_of_each_slot_is_tracked() {
         let mut rng = fastrand::Rng::with_seed(11);
-        let (mut expiries, mut model) = (Expiries::default(), BTreeMap::new());
+        let (mut expiries, mut model) = (ExpiryIndex::default(), BTreeMap::new());
         let first_in = |model: &BTreeMap<(Slot, u64), u64>, slot| {
             model.range((slot, 0)..(slot, 30)).map(|it| *it.1).filter(|&it| it != 0).min()
         };
@@ -164,7 +164,7 @@ mod tests {
             match rng.u8(..100) {
                 0 => {
                     expiries.clear(slot);
-                    model.retain(|&(held, _), _| held != slot);
+                    model.retain(|&(other, _), _| other != slot);
                 }
                 1 => expiries.set_clock_offset(slot, rng.i64(-5..5)),
                 _ => {

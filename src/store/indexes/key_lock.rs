@@ -96,8 +96,8 @@ impl KeyLock {
         if self.covers_whole_slot() {
             return between(slot, slot | HASH_BITS | EXCLUSIVE_BIT).map(narrowed);
         }
-        let of_key = between(self.0 & !EXCLUSIVE_BIT, self.0 | EXCLUSIVE_BIT);
-        of_key.or_else(|| between(slot, slot | EXCLUSIVE_BIT)).map(|_| self)
+        let same_key = between(self.0 & !EXCLUSIVE_BIT, self.0 | EXCLUSIVE_BIT);
+        same_key.or_else(|| between(slot, slot | EXCLUSIVE_BIT)).map(|_| self)
     }
 
     /// Returns whether one of the sorted locks in `others` covers all keys of this lock, in any mode.
@@ -108,9 +108,9 @@ impl KeyLock {
     /// Sorts and deduplicates `list`. If it is too long, escalates it to slot locks, and then to a lock on all slots.
     pub fn normalize(list: &mut Vec<Self>) {
         let all = Self::of_all_slots(LockMode::Shared).0;
-        for (kept, added) in [(u64::MAX, 0), (!HASH_BITS, 0), (EXCLUSIVE_BIT, all)] {
+        for (mask, added) in [(u64::MAX, 0), (!HASH_BITS, 0), (EXCLUSIVE_BIT, all)] {
             for lock in &mut *list {
-                lock.0 = lock.0 & kept | added;
+                lock.0 = lock.0 & mask | added;
             }
             list.sort_unstable();
             list.dedup();

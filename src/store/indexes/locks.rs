@@ -11,7 +11,7 @@ use sunstar_base::{Slot, SlotSet};
 
 use super::key_lock::{KeyLock, LockMode};
 use crate::encoding::Reader;
-use crate::table::records::KEY_LOCK;
+use crate::table::records::KEY_LOCK_PREFIX;
 use crate::table::{Name, Table};
 
 /// The kind of a lock's holder or waiter. The discriminants are stored in records.
@@ -67,7 +67,7 @@ pub(crate) struct LockIndex {
     /// The multi-slot locks that belong to no transaction, with their slots. There are only a few per gateway.
     multi_slot: Vec<(Lock, SlotSet)>,
     counts_by_kind: [usize; KINDS.len()],
-    /// Whether something that blocks a lock queue may have been released. Not replicated.
+    /// Whether a lock or queue entry that blocked other waiters may have been released. Not replicated.
     pub(crate) has_changed: bool,
 }
 
@@ -81,7 +81,7 @@ impl LockKind {
     /// Returns the record name for a lock of this kind. `keys` must be normalized.
     pub fn name(self, owner: u64, rank: u64, keys: &[KeyLock]) -> Vec<u8> {
         let mut name = Vec::with_capacity(18 + 8 * keys.len());
-        name.extend([KEY_LOCK, self as u8]);
+        name.extend([KEY_LOCK_PREFIX, self as u8]);
         name.extend(owner.to_le_bytes());
         name.extend(rank.to_le_bytes());
         KeyLock::write_list(keys, &mut name);
@@ -93,7 +93,7 @@ impl Lock {
     /// Parses a lock from the name of its record. Returns `None` if the record is not a lock.
     pub fn read(home_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
         let mut reader = Reader(name);
-        let [KEY_LOCK, kind] = reader.take_array().ok()? else { return None };
+        let [KEY_LOCK_PREFIX, kind] = reader.take_array().ok()? else { return None };
         let (kind, owner, age_order) =
             (*KINDS.get(usize::from(kind))?, reader.u64().ok()?, reader.u64().ok()?);
         let keys = KeyLock::read_list(reader.0)?;
@@ -123,13 +123,13 @@ impl Lock {
 
 impl LockIndex {
     /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
-    pub(crate) fn update(&mut self, keeper: Slot, name: Name<'_>, expiry: Option<u64>) {
+    pub(crate) fn update(&mut self, home_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
         self.has_changed |= expiry.is_none();
-        if !name.is_record || name.key.first() != Some(&KEY_LOCK) {
+        if !name.is_record || name.key.first() != Some(&KEY_LOCK_PREFIX) {
             return;
         }
-        self.remove(keeper, name.key);
-        if let Some(lock) = expiry.and_then(|expiry| Lock::read(keeper, name.key, expiry)) {
+        self.remove(home_slot, name.key);
+        if let Some(lock) = expiry.and_then(|expiry| Lock::read(home_slot, name.key, expiry)) {
             self.counts_by_kind[lock.kind as usize] += 1;
             self.insert(lock);
         }
@@ -152,15 +152,15 @@ impl LockIndex {
         self.multi_slot.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
     }
 
-    fn remove(&mut self, keeper: Slot, name: &[u8]) {
+    fn remove(&mut self, home_slot: Slot, name: &[u8]) {
         if let Ok(at) =
-            self.multi_slot.binary_search_by(|it| it.0.record_key().cmp(&(keeper, name)))
+            self.multi_slot.binary_search_by(|it| it.0.record_key().cmp(&(home_slot, name)))
         {
             self.counts_by_kind[self.multi_slot.remove(at).0.kind as usize] -= 1;
-        } else if let Some(lock) = self.remove_from_slot(keeper, (name, keeper)) {
+        } else if let Some(lock) = self.remove_from_slot(home_slot, (name, home_slot)) {
             self.counts_by_kind[lock.kind as usize] -= 1;
-            let kept = self.records_per_slot.remove(&keeper).expect("the lock was listed");
-            self.records_per_slot.extend((kept > 1).then_some((keeper, kept - 1)));
+            let count = self.records_per_slot.remove(&home_slot).expect("the lock was listed");
+            self.records_per_slot.extend((count > 1).then_some((home_slot, count - 1)));
             for slot in lock.other_slots() {
                 self.remove_from_slot(slot, lock.sort_key());
             }
@@ -179,18 +179,19 @@ impl LockIndex {
     }
 
     /// Removes the locks whose records are in this slot.
-    pub(crate) fn clear(&mut self, keeper: Slot) {
-        let kept = self.locks_on(keeper, LockMode::Exclusive).filter(|it| it.home_slot == keeper);
+    pub(crate) fn clear(&mut self, home_slot: Slot) {
+        let stored =
+            self.locks_on(home_slot, LockMode::Exclusive).filter(|it| it.home_slot == home_slot);
         // Remove the locks in reverse order, to avoid shifting the remaining ones.
-        for name in kept.map(|it| it.name.clone()).collect::<Vec<_>>().iter().rev() {
-            self.remove(keeper, name);
+        for name in stored.map(|it| it.name.clone()).collect::<Vec<_>>().iter().rev() {
+            self.remove(home_slot, name);
         }
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn restore(&mut self, keeper: Slot, table: &Table) {
-        if table.totals().marker_count > 0 {
-            table.entries().for_each(|it| self.update(keeper, it.name(), Some(it.expiry())));
+    pub(crate) fn restore(&mut self, home_slot: Slot, table: &Table) {
+        if table.totals().transient_count > 0 {
+            table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
         }
     }
 
@@ -229,11 +230,11 @@ impl LockIndex {
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
-        let kept = self.records_per_slot.keys().flat_map(|&slot| {
+        let stored = self.records_per_slot.keys().flat_map(|&slot| {
             let locks = self.by_slot[&slot].iter().flatten().map(Rc::as_ref);
             locks.filter(move |it| it.home_slot == slot)
         });
-        kept.chain(self.multi_slot.iter().map(|it| &it.0))
+        stored.chain(self.multi_slot.iter().map(|it| &it.0))
     }
 
     #[inline]

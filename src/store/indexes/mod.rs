@@ -2,21 +2,21 @@
 //! slots' clock offsets, they are derived from the entries and are not stored in snapshots.
 
 mod by_slot;
+mod clock_offsets;
 mod databases;
 mod expiries;
 mod key_lock;
 mod locks;
-mod offsets;
 mod prepared;
 mod slot_locks;
 
-pub(crate) use self::by_slot::BySlot;
+pub(crate) use self::by_slot::SlotArray;
+pub use self::clock_offsets::{ClockOffsets, hash_of_offset};
 pub use self::databases::{DB_MAP, DatabaseMap, DatabaseSize};
-pub(crate) use self::databases::{DatabaseSizes, Databases};
-pub(crate) use self::expiries::{Expiries, SlotExpiries};
+pub(crate) use self::databases::{DatabaseSizes, DatabaseStats};
+pub(crate) use self::expiries::{ExpiryIndex, SlotExpiries};
 pub use self::key_lock::{KeyLock, LockMode};
 pub(crate) use self::locks::LockIndex;
 pub use self::locks::{Lock, LockKind};
-pub use self::offsets::{ClockOffsets, hash_of_offset};
 pub(crate) use self::prepared::PreparedTxnIndex;
 pub(crate) use self::slot_locks::{SlotLock, SlotLockIndex};

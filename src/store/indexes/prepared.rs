@@ -26,7 +26,7 @@ pub(crate) struct PreparedTxnIndex {
 fn record_key(slot: Slot, name: Name<'_>) -> Option<RecordKey> {
     match *name.key {
         _ if !name.is_record => None,
-        [sign @ (PREPARE | FENCE_RECORD)] => Some((sign, slot, 0)),
+        [tag @ (PREPARE | FENCE_RECORD)] => Some((tag, slot, 0)),
         [PREPARE, low, high] => {
             let last = Slot::new(u16::from_le_bytes([low, high]))?;
             Some((PREPARE, slot, u64::from(last.number()) + 1))
@@ -39,42 +39,42 @@ fn record_key(slot: Slot, name: Name<'_>) -> Option<RecordKey> {
 }
 
 /// Returns the last slot of the range if the record prepares a slot range.
-fn range_end((sign, _, behind): RecordKey) -> Option<Slot> {
-    Slot::new(u16::try_from(behind.checked_sub(1)?).ok()?).filter(|_| sign == PREPARE)
+fn range_end((tag, _, end): RecordKey) -> Option<Slot> {
+    Slot::new(u16::try_from(end.checked_sub(1)?).ok()?).filter(|_| tag == PREPARE)
 }
 
-fn record_range(sign: u8, slot: Slot) -> RangeInclusive<RecordKey> {
-    (sign, slot, 0)..=(sign, slot, u64::MAX)
+fn record_range(tag: u8, slot: Slot) -> RangeInclusive<RecordKey> {
+    (tag, slot, 0)..=(tag, slot, u64::MAX)
 }
 
 impl PreparedTxnIndex {
     /// Updates the index after a record was added or removed.
-    pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, is_there: bool) {
-        let Some(place) = record_key(slot, name) else { return };
-        let is_hold = place.0 == PREPARE;
-        match range_end(place) {
-            Some(last) if is_there => _ = self.ranges.insert(slot, last),
+    pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, exists: bool) {
+        let Some(key) = record_key(slot, name) else { return };
+        let is_hold = key.0 == PREPARE;
+        match range_end(key) {
+            Some(last) if exists => _ = self.ranges.insert(slot, last),
             Some(_) => _ = self.ranges.remove(&slot),
             None => {}
         }
-        if is_there {
-            self.prepared_count += usize::from(self.records.insert(place) && is_hold);
+        if exists {
+            self.prepared_count += usize::from(self.records.insert(key) && is_hold);
         } else {
-            self.prepared_count -= usize::from(self.records.remove(&place) && is_hold);
+            self.prepared_count -= usize::from(self.records.remove(&key) && is_hold);
         }
     }
 
     pub(crate) fn clear(&mut self, slot: Slot) {
         self.prepared_count -= self.records.range(record_range(PREPARE, slot)).count();
         self.ranges.remove(&slot);
-        for sign in [PREPARE, DECISION_PREFIX, FENCE_RECORD] {
-            self.records.extract_if(record_range(sign, slot), |_| true).for_each(drop);
+        for tag in [PREPARE, DECISION_PREFIX, FENCE_RECORD] {
+            self.records.extract_if(record_range(tag, slot), |_| true).for_each(drop);
         }
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, slot: Slot, table: &Table) {
-        if table.totals().marker_count > 0 {
+        if table.totals().transient_count > 0 {
             table.entries().for_each(|entry| self.update(slot, entry.name(), true));
         }
     }
@@ -99,20 +99,20 @@ impl PreparedTxnIndex {
 
     /// Returns whether any of `slots` is prepared individually instead of as part of a range.
     pub(crate) fn has_single_slot_prepare(&self, slots: &RangeInclusive<Slot>) -> bool {
-        let mut places = self.records.range((PREPARE, *slots.start(), 0)..);
-        let single = places.find(|&&place| range_end(place).is_none());
-        single.is_some_and(|(sign, slot, _)| *sign == PREPARE && slots.contains(slot))
+        let mut keys = self.records.range((PREPARE, *slots.start(), 0)..);
+        let single = keys.find(|&&key| range_end(key).is_none());
+        single.is_some_and(|(tag, slot, _)| *tag == PREPARE && slots.contains(slot))
     }
 
     /// Returns the slot range and record name of each prepare and decision record.
     pub(crate) fn unfinished_records(
         &self,
     ) -> impl Iterator<Item = (RangeInclusive<Slot>, Vec<u8>)> {
-        let places = self.records.iter().take_while(|(sign, ..)| *sign != FENCE_RECORD);
-        places.map(|&place @ (sign, slot, nonce)| {
-            let last = range_end(place);
+        let keys = self.records.iter().take_while(|(tag, ..)| *tag != FENCE_RECORD);
+        keys.map(|&key @ (tag, slot, nonce)| {
+            let last = range_end(key);
             let name =
-                if sign == PREPARE { prepare_name(last) } else { decision_name(nonce).into() };
+                if tag == PREPARE { prepare_name(last) } else { decision_name(nonce).into() };
             (slot..=last.unwrap_or(slot), name)
         })
     }

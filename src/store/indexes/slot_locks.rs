@@ -50,14 +50,14 @@ impl SlotLockIndex {
         }
     }
 
-    pub(crate) fn clear(&mut self, keeper: Slot) {
-        self.locks.retain(|lock| lock.home_slot != keeper);
+    pub(crate) fn clear(&mut self, home_slot: Slot) {
+        self.locks.retain(|lock| lock.home_slot != home_slot);
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn restore(&mut self, keeper: Slot, table: &Table) {
-        if table.totals().marker_count > 0 {
-            table.entries().for_each(|it| self.update(keeper, it.name(), Some(it.expiry())));
+    pub(crate) fn restore(&mut self, home_slot: Slot, table: &Table) {
+        if table.totals().transient_count > 0 {
+            table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
         }
     }
 

@@ -1,17 +1,17 @@
-//! Tracks the memory used by internal records and by expiring keys (see `data`).
+//! Tracks the memory used by internal records and by expiring keys (see `data_size`).
 //!
 //! Keys without an expiry are not counted here, so a plain write costs only one comparison.
 
 use sunstar_base::Slot;
 
-use crate::indexes::BySlot;
-use crate::table::{Entry, bytes_of};
+use crate::indexes::SlotArray;
+use crate::table::{Entry, entry_cost};
 
 /// The memory of internal records and expiring keys, by slot. Derived from the entries, so not in snapshots.
 #[derive(Default)]
 pub(super) struct MemoryBreakdown {
     total: CategoryBytes,
-    slots: BySlot<CategoryBytes>,
+    slots: SlotArray<CategoryBytes>,
     /// Whether counting is disabled, as it is for scratch tables.
     is_disabled: bool,
 }
@@ -34,7 +34,7 @@ impl CategoryBytes {
     }
 
     pub(super) fn of(entry: &Entry) -> Self {
-        Self::new(entry.is_record(), bytes_of(entry).actual, entry.expiry())
+        Self::new(entry.is_record(), entry_cost(entry).actual, entry.expiry())
     }
 
     const fn replace(&mut self, old: Self, new: Self) {

@@ -1,5 +1,5 @@
-//! Changing one key, and keeping the counts, hashes and expiries of its table and its group up to date, and the
-//! journal if one is open.
+//! A cursor that changes one key, and updates the counts, hashes and expiry indexes of its table and group, and any
+//! open undo journal.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_meter as meter;
 
 use super::breakdown::CategoryBytes;
-use super::journal::Undo;
+use super::journal::UndoOp;
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
 use crate::allocation::MemoryCost;
@@ -17,7 +17,7 @@ use crate::effects::{DEL_EVENT, EventType, KeyChange};
 use crate::encoding::content_hash::{of_value_range, of_value_suffix};
 use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StrRef};
-use crate::table::{Deadlines, Entry, Location, Meta, Name, bytes_of, v3_memory_cost};
+use crate::table::{Deadlines, Entry, Location, Meta, Name, entry_cost, v3_memory_cost};
 
 /// The metered cost of adding, changing or removing an entry, excluding the hashing of its bytes.
 const CHANGE_CPU_COST: u64 = 25;
@@ -115,7 +115,7 @@ impl KeyCursor<'_> {
         self.modify_or_create(|entry| entry.set(value, meta));
     }
 
-    /// Sets value and expiry, in constant time unless the string is short.
+    /// Sets the key's string value and expiry. Takes constant time unless the string is short.
     pub fn put_long_string(&mut self, string: LongString, expiry: u64) {
         self.put_long_with_meta(string, Meta { version: self.tables.context.version, expiry });
     }
@@ -130,12 +130,12 @@ impl KeyCursor<'_> {
     }
 
     /// Loads a value from a record of a snapshot or slot transfer.
-    pub fn load_encoded(&mut self, form: Format, value: &[u8], meta: Meta) {
-        if form == Format::String {
+    pub fn load_encoded(&mut self, format: Format, value: &[u8], meta: Meta) {
+        if format == Format::String {
             return self.put_with_meta(value, meta);
         }
         let lazy_free = self.tables.discarded_tables.lazy_free();
-        self.modify_or_create(|entry| entry.load(form, value, meta, lazy_free));
+        self.modify_or_create(|entry| entry.load(format, value, meta, lazy_free));
     }
 
     /// Copies the value of `entry`, shifting field deadlines by `postponed_ms`. O(1) for a large, unshifted value.
@@ -167,23 +167,23 @@ impl KeyCursor<'_> {
             return self.put_collection(small.into_owned(), expiry);
         }
         let meta = Meta { version: self.tables.context.version, expiry };
-        self.record_undo(|entry| Undo::MetaChanged(entry.meta()));
+        self.record_undo(|entry| UndoOp::MetaChanged(entry.meta()));
         self.change_and_rehash(|entry| entry.set_meta(meta));
     }
 
     /// Edits the key's collection, or a new one if the key holds none of this type. Keeps the key's expiry.
     pub fn edit<T>(&mut self, kind: Kind, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
-        let held = self.entry().filter(|entry| entry.kind() == Some(kind));
-        let mut meta = held.map(Entry::meta).unwrap_or_default();
-        if held.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
+        let existing = self.entry().filter(|entry| entry.kind() == Some(kind));
+        let mut meta = existing.map(Entry::meta).unwrap_or_default();
+        if existing.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
             meta.version = self.tables.context.version;
         }
-        if held.and_then(Entry::as_large).is_some() {
+        if existing.and_then(Entry::as_large).is_some() {
             let (mut edit, mut result) = (Some(edit), None);
             self.edit_large(meta.version, &mut |it| result = edit.take().map(|edit| edit(it)));
             return result.expect("the edit is called once");
         }
-        let mut collection = held.and_then(Entry::collection).unwrap_or(Collection::new(kind));
+        let mut collection = existing.and_then(Entry::collection).unwrap_or(Collection::new(kind));
         let result = edit(&mut collection);
         if collection.is_changed() {
             self.store_collection(collection.into_owned(), meta);
@@ -198,25 +198,25 @@ impl KeyCursor<'_> {
         let (before, old_version) = (summarize_entry(entry, hash), entry.meta().version);
         let now_ms =
             if before.2.first_field == 0 { 0 } else { self.tables.slot_log_time_ms(self.slot) };
-        let place = (self.slot, self.position.expect("it was found"));
-        let trail = is_recorded.then(|| self.tables.journal.begin_undo_log(place));
+        let location = (self.slot, self.position.expect("it was found"));
+        let log = is_recorded.then(|| self.tables.journal.begin_undo_log(location));
         let entry = self.entry_mut();
-        if let Some(trail) = trail {
-            entry.large_collection_mut().expect("it is large").begin_undo_log(trail);
+        if let Some(log) = log {
+            entry.large_collection_mut().expect("it is large").begin_undo_log(log);
         }
         let mut collection = entry.edit_large().expect("it is large").hide_expired_at(now_ms);
         edit(&mut collection);
         let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
-        let mut trail = entry.large_collection_mut().expect("it is large").take_undo_log();
+        let mut log = entry.large_collection_mut().expect("it is large").take_undo_log();
         if is_changed {
             entry.set_version(version);
         }
-        if let Some(trail) = &mut trail {
-            self.tables.journal.end_undo_log(place, trail);
+        if let Some(log) = &mut log {
+            self.tables.journal.end_undo_log(location, log);
         }
         if is_changed {
-            if let Some(trail) = trail {
-                self.record_undo(|_| Undo::Edited { undo_log: trail, version: old_version });
+            if let Some(log) = log {
+                self.record_undo(|_| UndoOp::Edited { undo_log: log, version: old_version });
             }
             self.apply_change(|entry, hash| (before, summarize_entry(entry, hash)));
         }
@@ -236,18 +236,18 @@ impl KeyCursor<'_> {
         if is_new {
             self.insert(&[], Meta::default());
         }
-        self.record_undo(|entry| Undo::Replaced(entry.clone()));
+        self.record_undo(|entry| UndoOp::Replaced(entry.clone()));
         let mut was_stream = false;
         self.change_and_rehash(|entry| {
             was_stream = is_stream(entry);
             rewrite(entry);
         });
-        // For keyspace events, adding the entry and filling it are one change.
+        // Creating the entry and setting its value count as one change for keyspace events.
         if is_new
             && !self.name.is_record
-            && let Some(touches) = &mut self.tables.event_recorder.key_changes
+            && let Some(changes) = &mut self.tables.event_recorder.key_changes
         {
-            touches.pop();
+            changes.pop();
         }
         if was_stream {
             self.record_removed_stream();
@@ -271,14 +271,14 @@ impl KeyCursor<'_> {
 
     /// Adds an undo record to the journal if needed. Call this before the table's totals are updated.
     #[inline]
-    fn record_undo(&mut self, step: impl FnOnce(&Entry) -> Undo) {
+    fn record_undo(&mut self, step: impl FnOnce(&Entry) -> UndoOp) {
         if self.tables.journal.is_open() {
             self.record_undo_if_needed(step);
         }
     }
 
     #[inline(never)]
-    fn record_undo_if_needed(&mut self, step: impl FnOnce(&Entry) -> Undo) {
+    fn record_undo_if_needed(&mut self, step: impl FnOnce(&Entry) -> UndoOp) {
         let Some(position) = self.position.filter(|_| self.needs_undo_record()) else { return };
         let step = step(self.entry().expect("it was found"));
         let (sums, _) = self.tables.slot_totals(self.slot);
@@ -287,20 +287,20 @@ impl KeyCursor<'_> {
 
     /// Appends `tail` to the value and keeps the expiry. An absent key counts as empty.
     pub fn append(&mut self, tail: &[u8]) {
-        let (version, held) = (self.tables.context.version, self.string_len());
-        if self.needs_long_string(held + tail.len()) {
-            return self.write_long_string(held, tail);
+        let (version, old_len) = (self.tables.context.version, self.string_len());
+        if self.needs_long_string(old_len + tail.len()) {
+            return self.write_long_string(old_len, tail);
         }
         if self.position.is_none() {
             return self.insert(tail, Meta { version, expiry: 0 });
         }
         meter::charge_bytes(CHANGE_CPU_COST, tail.len());
-        self.record_undo(|it| Undo::Appended { length: held, version: it.meta().version });
+        self.record_undo(|it| UndoOp::Appended { length: old_len, version: it.meta().version });
         self.apply_change(|entry, hash| {
             let (old, deadlines) = (entry.value().len(), entry.deadlines());
             let part = |entry: &Entry| {
                 let end = of_value_suffix(hash, entry.value(), old);
-                (Memory::new(entry), end.wrapping_add(entry.meta_hash(hash)), deadlines)
+                (EntryMemory::new(entry), end.wrapping_add(entry.meta_hash(hash)), deadlines)
             };
             let before = part(entry);
             entry.append(tail, version);
@@ -310,23 +310,27 @@ impl KeyCursor<'_> {
 
     /// Overwrites the value from offset `at`, padding a shorter value with zeros. Keeps the expiry.
     pub fn write_at(&mut self, at: usize, bytes: &[u8]) {
-        let (held, end) = (self.string_len(), at + bytes.len());
+        let (old_len, end) = (self.string_len(), at + bytes.len());
         if self.needs_long_string(end) {
             return self.write_long_string(at, bytes);
         }
-        if end > held || self.position.is_none() {
-            self.append(&vec![0; end.saturating_sub(held)]);
+        if end > old_len || self.position.is_none() {
+            self.append(&vec![0; end.saturating_sub(old_len)]);
         }
         let version = self.tables.context.version;
         meter::charge_bytes(CHANGE_CPU_COST, 2 * bytes.len());
         self.record_undo(|entry| {
             let bytes = entry.value()[at..end].into();
-            Undo::Overwritten { offset: at, bytes, version: entry.meta().version }
+            UndoOp::Overwritten { offset: at, bytes, version: entry.meta().version }
         });
         self.apply_change(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), at, end);
-                (Memory::new(entry), words.wrapping_add(entry.meta_hash(hash)), entry.deadlines())
+                (
+                    EntryMemory::new(entry),
+                    words.wrapping_add(entry.meta_hash(hash)),
+                    entry.deadlines(),
+                )
             };
             let before = part(entry);
             entry.overwrite(at, bytes, version);
@@ -360,12 +364,12 @@ impl KeyCursor<'_> {
         let (version, length, end) = (self.tables.context.version, text.len(), at + bytes.len());
         meter::charge(CHANGE_CPU_COST);
         if end >= length {
-            self.record_undo(|entry| Undo::Appended { length, version: entry.meta().version });
+            self.record_undo(|entry| UndoOp::Appended { length, version: entry.meta().version });
         }
         if at < length {
             self.record_undo(|entry| {
                 let bytes = entry.text().unwrap_or_default().slice(at..end.min(length)).into();
-                Undo::Overwritten { offset: at, bytes, version: entry.meta().version }
+                UndoOp::Overwritten { offset: at, bytes, version: entry.meta().version }
             });
         }
         self.apply_change(|entry, hash| {
@@ -375,7 +379,7 @@ impl KeyCursor<'_> {
         });
     }
 
-    /// Removes a key that has expired, or all of whose fields have expired.
+    /// Removes a key that has expired, or a hash whose fields have all expired.
     pub(super) fn remove_expired(&mut self) {
         if self.entry().is_some_and(|entry| entry.effective_expiry() != entry.expiry()) {
             self.record_event(FIELDS_EXPIRED_EVENT);
@@ -385,9 +389,9 @@ impl KeyCursor<'_> {
             self.record_event((b'x', "expired"));
         }
         // Do not attribute this removal to the command that happened to find the expired key.
-        let touches = self.tables.event_recorder.key_changes.take();
+        let changes = self.tables.event_recorder.key_changes.take();
         self.remove();
-        self.tables.event_recorder.key_changes = touches;
+        self.tables.event_recorder.key_changes = changes;
     }
 
     /// Removes up to `count_max` expired fields of a hash that still has live ones. Returns the number removed.
@@ -403,7 +407,8 @@ impl KeyCursor<'_> {
         }
         let entry = self.entry().expect("the key was found there");
         meter::charge_bytes(CHANGE_CPU_COST, entry.len());
-        let (Memory { bytes: cost, v3_bytes }, hash, deadlines) = summarize_entry(entry, self.hash);
+        let (EntryMemory { bytes: cost, v3_bytes }, hash, deadlines) =
+            summarize_entry(entry, self.hash);
         if is_stream(entry) {
             self.record_removed_stream();
         }
@@ -413,9 +418,10 @@ impl KeyCursor<'_> {
         let sums = table.totals_mut();
         sums.bytes = sums.bytes - cost;
         sums.content_hash = sums.content_hash.wrapping_sub(hash);
-        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_marker()));
+        let (records, marks) =
+            (u32::from(self.name.is_record), u32::from(self.name.is_transient()));
         sums.record_count -= records;
-        sums.marker_count -= marks;
+        sums.transient_count -= marks;
         let last = table.len();
         if last == 0 {
             *self.tables.table_option_mut(self.slot) = None;
@@ -423,13 +429,14 @@ impl KeyCursor<'_> {
         if self.tables.journal.is_open() {
             self.tables.journal.add_removal((self.slot, position), last, before, removed);
         }
-        if let Some(uses) = &mut self.tables.usage_tracker {
-            uses.get_mut().remove(self.slot, position, last);
+        if let Some(tracker) = &mut self.tables.usage_tracker {
+            tracker.get_mut().remove(self.slot, position, last);
         }
         self.notify_change(false);
         if !self.name.is_record {
-            let place = self.slot.position() % PAGE_SLOTS;
-            self.tables.page_mut(self.slot).removal_versions[place] = self.tables.context.version;
+            let slot_index = self.slot.position() % PAGE_SLOTS;
+            self.tables.page_mut(self.slot).removal_versions[slot_index] =
+                self.tables.context.version;
         }
         self.tables.entry_count -= 1;
         self.tables.record_count -= u64::from(records);
@@ -459,16 +466,16 @@ impl KeyCursor<'_> {
     #[cold]
     fn push_key_change(&mut self, is_new: bool) {
         let (database, is_removed) = (self.database(), self.position.is_none());
-        let touches = self.tables.event_recorder.key_changes.get_or_insert_default();
-        let known = touches.last().map(|it| &it.key).filter(|it| ***it == *self.name.key);
+        let changes = self.tables.event_recorder.key_changes.get_or_insert_default();
+        let known = changes.last().map(|it| &it.key).filter(|it| ***it == *self.name.key);
         let key = known.map_or_else(|| self.name.key.into(), Rc::clone);
-        touches.push(KeyChange { database, key, is_new, is_removed });
+        changes.push(KeyChange { database, key, is_new, is_removed });
     }
 
     /// Records a stream's removal if the slot has transient records, which may belong to clients blocked on the stream.
     #[cold]
     fn record_removed_stream(&mut self) {
-        if self.tables.slot_totals(self.slot).0.marker_count > 0 {
+        if self.tables.slot_totals(self.slot).0.transient_count > 0 {
             let lost = (self.database(), self.name.key.to_vec());
             self.tables.event_recorder.removed_streams.insert(lost);
         }
@@ -526,26 +533,28 @@ impl KeyCursor<'_> {
 
     fn insert(&mut self, value: &[u8], meta: Meta) {
         let mut table = self.tables.table_mut(self.slot);
-        if table.totals().marker_count > 0 && !self.name.is_record {
+        if table.totals().transient_count > 0 && !self.name.is_record {
             self.tables.remove_watch_mark(self.slot, self.hash);
             table = self.tables.table_mut(self.slot);
         }
         let (before, position) = (table.totals(), table.push(self.name, value, meta));
         let entry = table.entry(position).expect("pushed just now");
         meter::charge_bytes(CHANGE_CPU_COST, entry.len());
-        let (Memory { bytes: cost, v3_bytes }, hash, deadlines) = summarize_entry(entry, self.hash);
-        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_marker()));
+        let (EntryMemory { bytes: cost, v3_bytes }, hash, deadlines) =
+            summarize_entry(entry, self.hash);
+        let (records, marks) =
+            (u32::from(self.name.is_record), u32::from(self.name.is_transient()));
         self.position = Some(position);
         let sums = table.totals_mut();
         sums.bytes = sums.bytes + cost;
         sums.content_hash = sums.content_hash.wrapping_add(hash);
         sums.record_count += records;
-        sums.marker_count += marks;
+        sums.transient_count += marks;
         if self.tables.journal.is_open() {
-            self.tables.journal.add((self.slot, position), before, Undo::Inserted);
+            self.tables.journal.add((self.slot, position), before, UndoOp::Inserted);
         }
-        if let Some(uses) = &mut self.tables.usage_tracker {
-            uses.get_mut().insert(self.slot, position, self.tables.context.now_ms);
+        if let Some(tracker) = &mut self.tables.usage_tracker {
+            tracker.get_mut().insert(self.slot, position, self.tables.context.now_ms);
         }
         self.notify_change(true);
         self.tables.entry_count += 1;
@@ -561,18 +570,18 @@ impl KeyCursor<'_> {
 }
 
 /// An entry's memory cost, its hash (or the changing part of it) and its deadlines.
-type EntrySummary = (Memory, u64, Deadlines);
+type EntrySummary = (EntryMemory, u64, Deadlines);
 
 #[derive(Clone, Copy)]
-struct Memory {
+struct EntryMemory {
     bytes: MemoryCost,
     v3_bytes: i64,
 }
 
-impl Memory {
+impl EntryMemory {
     #[inline]
     fn new(entry: &Entry) -> Self {
-        Self { bytes: bytes_of(entry), v3_bytes: v3_memory_cost(entry).cast_signed() }
+        Self { bytes: entry_cost(entry), v3_bytes: v3_memory_cost(entry).cast_signed() }
     }
 }
 
@@ -593,7 +602,7 @@ fn summarize_shared(entry: &Entry, hash: u64) -> EntrySummary {
     reason = "`summarize_entry` is to have a copy that knows the kind of entry"
 )]
 fn summarize_inline(entry: &Entry, hash: u64) -> EntrySummary {
-    (Memory::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
+    (EntryMemory::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
 }
 
 #[inline]

@@ -137,7 +137,7 @@ mod tests {
         discarded.push(table_with_keys(EAGER_FREE_KEYS_MAX));
         assert_eq!(discarded.key_count(), 0);
         let (first, second) = (table_with_keys(3_000), table_with_keys(2_000));
-        let held = first.clone();
+        let snapshot = first.clone();
         discarded.push(first);
         discarded.push(second);
         assert!(discarded.free(1_500));
@@ -147,9 +147,9 @@ mod tests {
             "a block of eight keys is freed as a whole or not"
         );
         assert!(!discarded.free(1_500), "what is left is held elsewhere");
-        assert_eq!((discarded.key_count(), held.len()), (3_000, 3_000));
-        assert_eq!(held.entries().count(), 3_000);
-        drop(held);
+        assert_eq!((discarded.key_count(), snapshot.len()), (3_000, 3_000));
+        assert_eq!(snapshot.entries().count(), 3_000);
+        drop(snapshot);
         assert!(discarded.free(2_000));
         assert!(!discarded.free(2_000));
         assert_eq!(discarded.key_count(), 0);

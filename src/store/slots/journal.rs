@@ -22,7 +22,7 @@ use crate::allocation::MemoryCost;
 use crate::collection::{SavedItems, UndoLog};
 use crate::effects::EventSavepoint;
 use crate::indexes::{DatabaseSizes, SlotExpiries};
-use crate::table::{Entry, Meta, Table, Totals, bytes_of};
+use crate::table::{Entry, Meta, Table, TableTotals, entry_cost};
 
 /// The approximate memory overhead of an undo record, excluding the saved data.
 const RECORD_BYTES: u64 = 128;
@@ -50,7 +50,7 @@ pub(super) struct Journal {
 
 /// The group's totals at the start of a call or at a savepoint.
 pub(super) struct SavedTotals {
-    /// The entry count, content hash, internal record count, marker count and expired key count.
+    /// The entry count, content hash, internal record count, transient record count and expired key count.
     pub(super) totals: [u64; 5],
     pub(super) memory_bytes: MemoryCost,
     pub(super) change_count: usize,
@@ -60,12 +60,12 @@ pub(super) struct SavedTotals {
 pub(super) struct UndoRecord {
     pub(super) slot: Slot,
     pub(super) position: usize,
-    pub(super) old_totals: Totals,
-    pub(super) step: Undo,
+    pub(super) old_totals: TableTotals,
+    pub(super) step: UndoOp,
 }
 
 /// One change to a slot, with the data needed to undo it.
-pub(super) enum Undo {
+pub(super) enum UndoOp {
     Inserted,
     Replaced(Entry),
     Removed(Entry),
@@ -73,8 +73,8 @@ pub(super) enum Undo {
     Appended { length: usize, version: u64 },
     Overwritten { offset: usize, bytes: Box<[u8]>, version: u64 },
     Edited { undo_log: Box<UndoLog>, version: u64 },
-    Cleared(Box<ClearedSlot>),
-    Clock(i64),
+    SlotCleared(Box<ClearedSlot>),
+    ClockOffset(i64),
 }
 
 pub(super) struct ClearedSlot {
@@ -95,20 +95,20 @@ impl Journal {
         self.is_open() && !self.saved_entries.contains(&(slot, position))
     }
 
-    /// Returns an empty undo log for editing the large collection at `place`.
+    /// Returns an empty undo log for editing the large collection at `location`.
     #[inline]
-    pub(super) fn begin_undo_log(&mut self, place: (Slot, usize)) -> Box<UndoLog> {
+    pub(super) fn begin_undo_log(&mut self, location: (Slot, usize)) -> Box<UndoLog> {
         let copied =
-            if self.saved_items.is_empty() { None } else { self.saved_items.remove(&place) };
+            if self.saved_items.is_empty() { None } else { self.saved_items.remove(&location) };
         UndoLog::new(self.bytes, copied.unwrap_or_default(), self.rules, self.spare_undo_log.take())
     }
 
     /// Remembers the items that the undo log has saved, for the next edit of the same collection.
     #[inline]
-    pub(super) fn end_undo_log(&mut self, place: (Slot, usize), trail: &mut UndoLog) {
-        let copied = trail.take_saved_items();
+    pub(super) fn end_undo_log(&mut self, location: (Slot, usize), log: &mut UndoLog) {
+        let copied = log.take_saved_items();
         if !copied.is_empty() {
-            self.saved_items.insert(place, copied);
+            self.saved_items.insert(location, copied);
         }
     }
 
@@ -122,16 +122,24 @@ impl Journal {
     }
 
     /// Adds the undo record for an upcoming change. `old_totals` are the table's totals before the change.
-    pub(super) fn add(&mut self, (slot, position): (Slot, usize), old_totals: Totals, step: Undo) {
-        let held = match &step {
-            Undo::Replaced(entry) | Undo::Removed(entry) => bytes_of(entry).under(self.rules),
-            Undo::Overwritten { bytes, .. } => bytes.len() as u64,
-            Undo::Edited { undo_log, .. } => undo_log.bytes(),
-            Undo::Cleared(_) => old_totals.bytes.under(self.rules),
-            Undo::Inserted | Undo::MetaChanged(_) | Undo::Appended { .. } | Undo::Clock(_) => 0,
+    pub(super) fn add(
+        &mut self,
+        (slot, position): (Slot, usize),
+        old_totals: TableTotals,
+        step: UndoOp,
+    ) {
+        let saved_bytes = match &step {
+            UndoOp::Replaced(entry) | UndoOp::Removed(entry) => entry_cost(entry).under(self.rules),
+            UndoOp::Overwritten { bytes, .. } => bytes.len() as u64,
+            UndoOp::Edited { undo_log, .. } => undo_log.bytes(),
+            UndoOp::SlotCleared(_) => old_totals.bytes.under(self.rules),
+            UndoOp::Inserted
+            | UndoOp::MetaChanged(_)
+            | UndoOp::Appended { .. }
+            | UndoOp::ClockOffset(_) => 0,
         };
-        self.bytes += RECORD_BYTES + held;
-        if matches!(step, Undo::Inserted | Undo::Replaced(_)) {
+        self.bytes += RECORD_BYTES + saved_bytes;
+        if matches!(step, UndoOp::Inserted | UndoOp::Replaced(_)) {
             self.saved_entries.insert((slot, position));
         }
         self.records.push(UndoRecord { slot, position, old_totals, step });
@@ -140,21 +148,21 @@ impl Journal {
     /// Records that `entry` was removed, and that the entry at `last` took its place.
     pub(super) fn add_removal(
         &mut self,
-        place @ (slot, _): (Slot, usize),
+        location @ (slot, _): (Slot, usize),
         last: usize,
-        sums: Totals,
+        sums: TableTotals,
         entry: Entry,
     ) {
         if !self.saved_items.is_empty() {
-            self.saved_items.remove(&place);
+            self.saved_items.remove(&location);
             self.saved_items.remove(&(slot, last));
         }
-        let is_covered = self.saved_entries.remove(&place);
+        let is_covered = self.saved_entries.remove(&location);
         if self.saved_entries.remove(&(slot, last)) {
-            self.saved_entries.insert(place);
+            self.saved_entries.insert(location);
         }
         let entry = if is_covered { Entry::new(entry.name(), &[], Meta::default()) } else { entry };
-        self.add(place, sums, Undo::Removed(entry));
+        self.add(location, sums, UndoOp::Removed(entry));
     }
 
     /// Stops recording, and returns the baseline and the undo records.

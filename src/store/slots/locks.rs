@@ -43,7 +43,7 @@ impl SlotTables {
             .filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
     }
 
-    /// All locks of the slots that are served.
+    /// Returns all locks in the slots that this group serves.
     pub fn locks(&self) -> impl Iterator<Item = &Lock> {
         self.locks.all().filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
     }

@@ -194,18 +194,18 @@ mod tests {
     #[test]
     fn each_slot_has_one_state_and_the_hash_sees_them_all() {
         let mut ownership = Ownership::new(&[slot(0), slot(9)].into_iter().collect());
-        let arrival = Import::new(Index(4));
+        let import = Import::new(Index(4));
         let states = [
             SlotState::Absent,
             SlotState::Served,
             SlotState::Frozen { log_index: Index(4) },
             SlotState::Frozen { log_index: Index(5) },
-            SlotState::Arriving(arrival),
-            SlotState::Arriving(Import { id: Index(5), ..arrival }),
-            SlotState::Arriving(Import { next: 1, ..arrival }),
-            SlotState::Arriving(Import { hash: 1, ..arrival }),
-            SlotState::Arriving(Import { is_final: true, ..arrival }),
-            SlotState::Arriving(Import { round_done: false, ..arrival }),
+            SlotState::Arriving(import),
+            SlotState::Arriving(Import { id: Index(5), ..import }),
+            SlotState::Arriving(Import { next: 1, ..import }),
+            SlotState::Arriving(Import { hash: 1, ..import }),
+            SlotState::Arriving(Import { is_final: true, ..import }),
+            SlotState::Arriving(Import { round_done: false, ..import }),
         ];
         let mut seen = std::collections::BTreeSet::new();
         for number in [7, 16_383] {
@@ -216,8 +216,8 @@ mod tests {
                 assert_eq!(ownership.hash(), ownership.recomputed_hash(), "{state:?}");
                 seen.insert(ownership.hash());
                 let SlotCounts { served, frozen, arriving } = ownership.counts();
-                let here = u32::from(state != SlotState::Absent);
-                assert_eq!(served + frozen + arriving, 2 + here);
+                let present = u32::from(state != SlotState::Absent);
+                assert_eq!(served + frozen + arriving, 2 + present);
             }
             ownership.set(slot(number), SlotState::Absent);
         }

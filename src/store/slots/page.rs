@@ -27,16 +27,16 @@ impl Page {
     pub(super) const EMPTY: Self =
         Self { tables: [const { None }; PAGE_SLOTS], removal_versions: [0; PAGE_SLOTS] };
 
-    /// Returns the entry at `position` in the table of this page's `place`th slot.
+    /// Returns the entry at `position` in the table of this page's `index`th slot.
     #[inline]
-    pub fn entry(&self, place: usize, position: usize) -> Option<&Entry> {
-        self.tables[place].as_ref()?.entry(position)
+    pub fn entry(&self, index: usize, position: usize) -> Option<&Entry> {
+        self.tables[index].as_ref()?.entry(position)
     }
 
-    /// Returns the table of this page's `place`th slot, if it has one.
+    /// Returns the table of this page's `index`th slot, if it has one.
     #[inline]
-    pub const fn table(&self, place: usize) -> Option<&Table> {
-        self.tables[place].as_ref()
+    pub const fn table(&self, index: usize) -> Option<&Table> {
+        self.tables[index].as_ref()
     }
 
     pub(crate) fn into_tables(self) -> impl Iterator<Item = Table> {

@@ -17,10 +17,10 @@ use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
 use crate::collection::{Kind, Large};
 use crate::table::{Entry, Location, leading_arguments};
-use crate::tree::Search;
+use crate::tree::TreeSearch;
 
 /// The number of keys prefetched together: about as many loads as a CPU keeps in flight.
-pub const BATCH: usize = 16;
+pub const PREFETCH_BATCH: usize = 16;
 
 /// The cache line size, and the number of lines prefetched per value. The CPU prefetches later lines by itself.
 const CACHE_LINE_BYTES: usize = 64;
@@ -34,19 +34,19 @@ const ELEMENT_NAME_BYTES_MAX: usize = 256;
 
 /// How the prefetched keys will be accessed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub enum AccessKind {
     /// The keys will only be read.
     Read,
     /// The keys may be written, so reference counts and deadline indexes are prefetched too.
     Write,
 }
 
-/// Prefetches the entries of up to [`BATCH`] keys into the CPU cache.
+/// Prefetches the entries of up to [`PREFETCH_BATCH`] keys into the CPU cache.
 ///
 /// Each level is read in its own tight loop, so that all its loads fit in the CPU's out-of-order window.
 #[inline]
-pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], intent: Access) {
-    prefetch_calls(tables, keys, intent, &|_| &[]);
+pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], access: AccessKind) {
+    prefetch_calls(tables, keys, access, &|_| &[]);
 }
 
 /// Prefetches the keys of the calls that `call_at` returns by position. For a very large collection, also prefetches
@@ -55,25 +55,25 @@ pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], intent: Access) {
 pub fn prefetch_calls<'c>(
     tables: &SlotTables,
     keys: &[Location],
-    intent: Access,
+    access: AccessKind,
     call_at: &dyn Fn(usize) -> &'c [u8],
 ) {
-    let mut found = [None; BATCH];
+    let mut found = [None; PREFETCH_BATCH];
     for (found, at) in found.iter_mut().zip(keys) {
         *found = tables.table(at.slot).map(|table| (table, at.hash));
     }
-    load_words(&found, |(table, _)| table.len() ^ usize::from(table.totals().marker_count > 0));
-    if intent == Access::Write {
+    load_words(&found, |(table, _)| table.len() ^ usize::from(table.totals().transient_count > 0));
+    if access == AccessKind::Write {
         black_box(keys.iter().fold(0, |sum, at| sum ^ tables.prefetch_slot_meta(at.slot)));
     }
     load_words(&found, |(table, _)| table.prefetch_headers());
     load_words(&found, |(table, hash)| table.prefetch_bucket(hash));
-    let places =
+    let positions =
         found.map(|it| it.and_then(|(table, hash)| Some((table, table.likely_position(hash)?))));
-    let entries = places.map(|it| it.and_then(|(table, position)| table.entry(position)));
+    let entries = positions.map(|it| it.and_then(|(table, position)| table.entry(position)));
     load_words(&entries, Entry::prefetch);
-    if intent == Access::Write {
-        load_words(&places, |(table, position)| table.prefetch_block_meta(position));
+    if access == AccessKind::Write {
+        load_words(&positions, |(table, position)| table.prefetch_block_meta(position));
     }
     load_cache_lines(&entries.map(|it| it.map(Entry::raw_bytes)));
 
@@ -81,29 +81,30 @@ pub fn prefetch_calls<'c>(
     if large.iter().any(Option::is_some) {
         load_words(&large, Large::len);
         load_cache_lines(&large.map(|it| it?.single_block_bytes()));
-        prefetch_elements(&entries, intent, call_at);
+        prefetch_elements(&entries, access, call_at);
     }
 }
 
 #[inline(never)]
 fn prefetch_elements<'c>(
-    entries: &[Option<&Entry>; BATCH],
-    intent: Access,
+    entries: &[Option<&Entry>; PREFETCH_BATCH],
+    access: AccessKind,
     call_at: &dyn Fn(usize) -> &'c [u8],
 ) {
-    let guesses: [_; BATCH] =
+    let guesses: [_; PREFETCH_BATCH] =
         array::from_fn(|at| GuessedElement::from_call(entries[at]?, call_at(at)));
     let mut by_name = guesses.map(|it| it?.collection.search_for(it?.name));
     prefetch_tree_paths(&mut by_name);
-    if intent == Access::Write && guesses.iter().flatten().any(|it| it.score.is_some()) {
+    if access == AccessKind::Write && guesses.iter().flatten().any(|it| it.score.is_some()) {
         // A new score moves the member from one leaf of the index to another.
-        let mut by_score = [None; 2 * BATCH];
+        let mut by_score = [None; 2 * PREFETCH_BATCH];
         for (both, (guess, found)) in by_score.chunks_mut(2).zip(guesses.iter().zip(by_name)) {
             let Some(GuessedElement { collection, name, score: Some(score) }) = *guess else {
                 continue;
             };
-            both[0] =
-                found.and_then(Search::item).and_then(|item| collection.search_score_index(item));
+            both[0] = found
+                .and_then(TreeSearch::item)
+                .and_then(|item| collection.search_score_index(item));
             both[1] = collection.search_for_score(score, name);
         }
         prefetch_tree_paths(&mut by_score);
@@ -111,11 +112,11 @@ fn prefetch_elements<'c>(
 }
 
 /// Advances all tree searches to their leaves in lockstep, one level at a time.
-fn prefetch_tree_paths(searches: &mut [Option<Search<'_>>]) {
-    let mut goes_on = true;
-    while goes_on {
-        searches.iter().flatten().for_each(Search::prefetch);
-        goes_on = searches.iter_mut().flatten().fold(false, |any, it| it.descend() | any);
+fn prefetch_tree_paths(searches: &mut [Option<TreeSearch<'_>>]) {
+    let mut has_more = true;
+    while has_more {
+        searches.iter().flatten().for_each(TreeSearch::prefetch);
+        has_more = searches.iter_mut().flatten().fold(false, |any, it| it.descend() | any);
     }
 }
 
@@ -157,12 +158,12 @@ impl SlotTables {
 
 /// Loads one word from each item. Compares no keys, because branching on a load would stall on it.
 #[inline]
-fn load_words<T: Copy>(all: &[Option<T>; BATCH], word: impl Fn(T) -> usize) {
+fn load_words<T: Copy>(all: &[Option<T>; PREFETCH_BATCH], word: impl Fn(T) -> usize) {
     black_box(all.iter().flatten().fold(0, |sum, &it| sum ^ word(it)));
 }
 
 #[inline]
-fn load_cache_lines(all: &[Option<&[u8]>; BATCH]) {
+fn load_cache_lines(all: &[Option<&[u8]>; PREFETCH_BATCH]) {
     load_words(all, |bytes| {
         let Some(last) = bytes.len().checked_sub(1) else { return 0 };
         (0..PREFETCH_LINES)

@@ -16,8 +16,8 @@ impl SlotTables {
         self.has_locked_slots() && self.lock_blocks_slot(slot)
     }
 
-    /// Returns whether a lock blocks `slot`. The pipeline that locked the slot also bypasses range locks, since they
-    /// wait for it.
+    /// Returns whether a lock blocks `slot`. A pipeline that holds the slot's lock is exempt, even from range locks,
+    /// because those wait for the pipeline.
     #[inline(never)]
     fn lock_blocks_slot(&self, slot: Slot) -> bool {
         self.accessible_locked_slot() != Some(slot)
@@ -31,7 +31,7 @@ impl SlotTables {
     }
 
     /// Returns whether this group owns all slots, even if some are locked.
-    pub fn has_all_slots(&self) -> bool {
+    pub fn owns_all_slots(&self) -> bool {
         self.ownership.served_count() == u32::from(SLOT_COUNT)
     }
 
@@ -51,13 +51,13 @@ impl SlotTables {
 
     /// Returns all prepare and decision records, even of migrating slots, as (slots, is a prepare, record).
     pub fn unfinished_records(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
-        let of_slots = self.prepared_txns.unfinished_records().filter_map(|(slots, name)| {
+        let slot_records = self.prepared_txns.unfinished_records().filter_map(|(slots, name)| {
             let record = self.live_entry(*slots.start(), Name::of_record(&name))?;
             Some((slots, name[0] == PREPARE, record))
         });
         let locks = self.locks.all().filter(|lock| lock.kind == LockKind::Prepared);
         locks
             .filter_map(|it| Some((it.home_slot..=it.home_slot, true, self.lock_record(it)?)))
-            .chain(of_slots)
+            .chain(slot_records)
     }
 }

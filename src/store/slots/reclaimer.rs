@@ -1,4 +1,4 @@
-//! Frees the pages of states and snapshots that are of no use any more, a bounded number of keys at a time.
+//! Incrementally frees the pages of discarded states and snapshots, a bounded number of keys at a time.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -41,8 +41,8 @@ impl Reclaimer {
             // Count each page against the budget, because freeing it takes time even if it has no keys.
             left = left.saturating_sub(1);
             if let Some(page) = Rc::into_inner(page) {
-                let own = page.into_tables().filter(|table| !table.is_shared());
-                own.for_each(|table| self.tables.push_deferred(table));
+                let unshared = page.into_tables().filter(|table| !table.is_shared());
+                unshared.for_each(|table| self.tables.push_deferred(table));
             }
         }
         !self.pages.is_empty() || self.tables.free(0)

@@ -15,8 +15,8 @@ impl SlotTables {
 
     /// Returns whether an active pipeline slot lock may cover `key`.
     pub fn is_key_in_slot_lock(&self, key: LockedKey) -> bool {
-        let has_it = |it: &SlotLock| it.slots.contains(key.slot()) && key.meets(&it.keys);
-        self.slot_locks.locks.iter().any(|lock| has_it(lock) && self.is_active(lock))
+        let covers_key = |it: &SlotLock| it.slots.contains(key.slot()) && key.meets(&it.keys);
+        self.slot_locks.locks.iter().any(|lock| covers_key(lock) && self.is_active(lock))
     }
 
     /// Revokes the running call's access to its locked slot if a second slot lock also covers that slot.
@@ -40,9 +40,9 @@ impl SlotTables {
     pub fn grant_access_by_lock(&self, nonce: u64, slot: Slot) -> bool {
         let is_own =
             |it: &SlotLock| it.nonce == nonce && it.slots.contains(slot) && self.is_active(it);
-        let has_it = self.slot_locks.locks.iter().any(is_own);
-        self.slot_locks.accessible_slot.set(has_it.then_some(slot));
-        has_it
+        let has_lock = self.slot_locks.locks.iter().any(is_own);
+        self.slot_locks.accessible_slot.set(has_lock.then_some(slot));
+        has_lock
     }
 
     /// Lets the running call access `slot`, because the call's pipeline has locked its keys.
@@ -63,10 +63,13 @@ impl SlotTables {
         self.slot_locks.accessible_slot.get()
     }
 
-    /// Returns the record name of the slot lock `nonce`, if it is stored in slot `keeper`.
-    pub fn name_of_slot_lock(&self, nonce: u64, keeper: Slot) -> Option<Vec<u8>> {
-        let lock =
-            self.slot_locks.locks.iter().find(|it| it.nonce == nonce && it.home_slot == keeper)?;
+    /// Returns the record name of the slot lock `nonce`, if it is stored in slot `home_slot`.
+    pub fn name_of_slot_lock(&self, nonce: u64, home_slot: Slot) -> Option<Vec<u8>> {
+        let lock = self
+            .slot_locks
+            .locks
+            .iter()
+            .find(|it| it.nonce == nonce && it.home_slot == home_slot)?;
         Some(lock.name.clone())
     }
 
@@ -78,12 +81,12 @@ impl SlotTables {
     /// Renews the lease of the slot lock `nonce` on `slot` to `lease_ms`, if less than half of that remains.
     pub fn renew_slot_lock(&mut self, nonce: u64, slot: Slot, lease_ms: u64) {
         let is_short = |it: &&SlotLock| it.expiry < self.now_ms(it.home_slot) + lease_ms / 2;
-        let own =
+        let found =
             self.slot_locks.locks.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
-        if let Some(lock) = own.filter(is_short) {
-            let (keeper, name) = (lock.home_slot, lock.name.clone());
-            let expiry = self.now_ms(keeper) + lease_ms;
-            self.live_cursor(keeper, Name::of_record(&name)).put_with_expiry(&[], expiry);
+        if let Some(lock) = found.filter(is_short) {
+            let (home_slot, name) = (lock.home_slot, lock.name.clone());
+            let expiry = self.now_ms(home_slot) + lease_ms;
+            self.live_cursor(home_slot, Name::of_record(&name)).put_with_expiry(&[], expiry);
         }
     }
 

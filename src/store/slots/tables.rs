@@ -1,10 +1,9 @@
 //! The tables of all slots of a group, shared with its snapshots.
 //!
-//! Two levels of reference counts: a page of 64 slots, and a table per slot. A snapshot clones the
-//! references to the pages, 256 at most. The first write into a page that a snapshot still holds
-//! copies its 64 references, the first write to such a table copies references and the few keys beside
-//! the one that is written (`table`); nothing else pays.
-//! A group that owns few slots, or whose slots are empty, holds no pages for them.
+//! Two levels of reference counts: a page of 64 slots, and a table per slot. A snapshot clones the references to the
+//! pages, 256 at most. The first write into a page that a snapshot still holds copies its 64 references, the first
+//! write to such a table copies references and the few keys beside the one that is written (`table`); no other
+//! operation copies anything. A group that owns few slots, or whose slots are empty, holds no pages for them.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,17 +13,17 @@ use sunstar_meter as meter;
 
 use super::breakdown::MemoryBreakdown;
 use super::discarded::{DiscardedTables, EAGER_FREE_KEYS_MAX};
-use super::journal::{ClearedSlot, Journal, Undo};
-use super::moment::LogContext;
+use super::journal::{ClearedSlot, Journal, UndoOp};
+use super::log_context::LogContext;
 use super::ownership::Ownership;
 use super::page::{PAGE_COUNT, PAGE_SLOTS, Page, Pages};
-use super::uses::UsageTracker;
+use super::usage::UsageTracker;
 use crate::allocation::MemoryCost;
 use crate::effects::{EventRecorder, KeyChangeLog};
 use crate::indexes::{
-    ClockOffsets, Databases, Expiries, LockIndex, PreparedTxnIndex, SlotLockIndex,
+    ClockOffsets, DatabaseStats, ExpiryIndex, LockIndex, PreparedTxnIndex, SlotLockIndex,
 };
-use crate::table::{Deadlines, Entry, Location, Name, Table, Totals, scan_rank};
+use crate::table::{Deadlines, Entry, Location, Name, Table, TableTotals, scan_rank};
 
 /// The maximum number of slots, and of keys per slot, sampled for the average TTL.
 const TTL_SAMPLES_MAX: usize = 16;
@@ -54,13 +53,13 @@ pub struct SlotTables {
     pub(super) hash: u64,
     /// The number of internal records, which are entries that are not user keys.
     pub(super) record_count: u64,
-    /// The number of internal records that are markers, such as the watch marks of absent keys.
+    /// The number of transient internal records, such as those that track `WATCH` on absent keys.
     pub(super) marker_count: u64,
     /// The share of `memory_bytes` used by internal records and by expiring keys.
     pub(super) breakdown: MemoryBreakdown,
     /// The expiry index, derived from the entries.
-    pub(super) expiries: Expiries,
-    pub(super) databases: Databases,
+    pub(super) expiries: ExpiryIndex,
+    pub(super) databases: DatabaseStats,
     pub(super) prepared_txns: PreparedTxnIndex,
     pub(super) locks: LockIndex,
     pub(super) slot_locks: SlotLockIndex,
@@ -105,8 +104,8 @@ impl SlotTables {
             record_count: 0,
             marker_count: 0,
             breakdown: MemoryBreakdown::default(),
-            expiries: Expiries::default(),
-            databases: Databases::default(),
+            expiries: ExpiryIndex::default(),
+            databases: DatabaseStats::default(),
             prepared_txns: PreparedTxnIndex::default(),
             locks: LockIndex::default(),
             slot_locks: SlotLockIndex::default(),
@@ -126,7 +125,7 @@ impl SlotTables {
     /// Creates empty tables that serve all slots, for trial runs. Expired keys are hidden but never freed.
     pub fn new_scratch() -> Self {
         Self {
-            expiries: Expiries::disabled(ClockOffsets::default()),
+            expiries: ExpiryIndex::disabled(ClockOffsets::default()),
             breakdown: MemoryBreakdown::disabled(),
             ..Self::new(Ownership::all_served_unhashed())
         }
@@ -142,7 +141,7 @@ impl SlotTables {
             record_count: self.record_count,
             marker_count: self.marker_count,
             breakdown: MemoryBreakdown::disabled(),
-            expiries: Expiries::disabled(self.offsets().clone()),
+            expiries: ExpiryIndex::disabled(self.offsets().clone()),
             databases: self.databases.clone(),
             ..Self::new(Ownership::all_served_unhashed())
         }
@@ -169,7 +168,11 @@ impl SlotTables {
     /// Sets the slot's clock to run `offset` milliseconds ahead of the group's log time.
     pub fn set_clock_offset(&mut self, slot: Slot, offset: i64) {
         if self.journal.is_open() {
-            self.journal.add((slot, 0), Totals::default(), Undo::Clock(self.offsets().get(slot)));
+            self.journal.add(
+                (slot, 0),
+                TableTotals::default(),
+                UndoOp::ClockOffset(self.offsets().get(slot)),
+            );
         }
         self.expiries.set_clock_offset(slot, offset);
     }
@@ -181,13 +184,13 @@ impl SlotTables {
         (expiry != 0).then(|| self.offsets().log_time(slot, expiry))
     }
 
-    /// Returns whether a lock with `expiry`, stored in slot `keeper`, is active. A copy in an arriving slot is not.
+    /// Returns whether a lock with `expiry`, stored in slot `home_slot`, is active. A copy in an arriving slot is not.
     #[inline]
-    pub(super) fn is_lock_active(&self, keeper: Slot, expiry: u64) -> bool {
-        let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(keeper, expiry) };
-        let counts = self.context.now_ms < due && self.owns(keeper);
-        // A read's clock must not expire the lock, because the log may still admit the holder's commands. So the read
-        // waits for log time, which on a full disk advances only while requests wait for it.
+    pub(super) fn is_lock_active(&self, home_slot: Slot, expiry: u64) -> bool {
+        let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(home_slot, expiry) };
+        let counts = self.context.now_ms < due && self.owns(home_slot);
+        // Only log time may expire the lock, because the log may still admit the holder's commands. So the read waits
+        // for log time, which on a full disk advances only while requests wait for it.
         if counts && due <= self.read_clock.now_ms.get() {
             self.read_clock.unlogged_expiry.set(self.read_clock.unlogged_expiry.get().max(due));
         }
@@ -281,7 +284,7 @@ impl SlotTables {
         self.ownership.serves(slot)
     }
 
-    /// Returns the version of the last removal of a single key from `slot`. See also [`Self::last_purge`].
+    /// Returns the version of the last removal of a single key from `slot`. See also [`Self::last_bulk_removal`].
     pub fn last_removal_version(&self, slot: Slot) -> u64 {
         let page = self.page(slot.position() / PAGE_SLOTS);
         page.map_or(0, |page| page.removal_versions[slot.position() % PAGE_SLOTS])
@@ -289,7 +292,7 @@ impl SlotTables {
 
     /// Returns the version of the last log entry that may have removed keys without updating
     /// [`Self::last_removal_version`].
-    pub const fn last_purge(&self) -> u64 {
+    pub const fn last_bulk_removal(&self) -> u64 {
         self.last_bulk_removal
     }
 
@@ -359,9 +362,9 @@ impl SlotTables {
         self.record_count
     }
 
-    /// Returns the number of internal records that are markers, such as the watch marks of absent keys.
+    /// Returns the number of transient internal records, such as those that track `WATCH` on absent keys.
     #[inline]
-    pub const fn marker_count(&self) -> u64 {
+    pub const fn transient_count(&self) -> u64 {
         self.marker_count
     }
 
@@ -373,13 +376,14 @@ impl SlotTables {
 
     /// Estimates the average TTL of expiring keys in milliseconds, from equal-sized samples of a few slots.
     pub fn average_ttl_ms(&self) -> Option<u64> {
-        let apart = |count: usize| count.div_ceil(TTL_SAMPLES_MAX).max(1);
-        let step = apart(self.expiries.first_deadlines().count());
+        let stride = |count: usize| count.div_ceil(TTL_SAMPLES_MAX).max(1);
+        let step = stride(self.expiries.first_deadlines().count());
         let (mut sum, mut count) = (0, 0);
         for (first, slot) in self.expiries.first_deadlines().step_by(step) {
             let Some(table) = self.table(slot) else { continue };
-            let places = (0..table.len()).step_by(apart(table.len()));
-            let keys = places.filter_map(|place| table.entry(place)).filter(|it| !it.is_record());
+            let positions = (0..table.len()).step_by(stride(table.len()));
+            let keys =
+                positions.filter_map(|position| table.entry(position)).filter(|it| !it.is_record());
             let mut expiries: Vec<u64> =
                 keys.filter_map(|entry| self.expires_at(slot, entry)).collect();
             if expiries.is_empty() && table.totals().record_count == 0 {
@@ -418,7 +422,7 @@ impl SlotTables {
         self.pages.clone()
     }
 
-    /// The page of this number, if it holds keys.
+    /// Returns the page of slot tables with this number, if it holds keys.
     pub(crate) fn page(&self, number: usize) -> Option<&Page> {
         self.pages[number].as_deref()
     }
@@ -430,7 +434,7 @@ impl SlotTables {
 
     /// Returns a slot's size and hash totals, and its number of entries.
     #[inline]
-    pub fn slot_totals(&self, slot: Slot) -> (Totals, usize) {
+    pub fn slot_totals(&self, slot: Slot) -> (TableTotals, usize) {
         self.table(slot).map_or_else(Default::default, |table| (table.totals(), table.len()))
     }
 
@@ -445,8 +449,8 @@ impl SlotTables {
 
     /// Visits a slot's entries at `cursor`, and returns the next cursor, or 0 at the end. A full scan visits every key
     /// that exists throughout the scan.
-    pub fn scan<'a>(&'a self, slot: Slot, cursor: u32, meet: impl FnMut(&'a Entry)) -> u32 {
-        self.table(slot).map_or(0, |table| table.scan(cursor, meet))
+    pub fn scan<'a>(&'a self, slot: Slot, cursor: u32, visit: impl FnMut(&'a Entry)) -> u32 {
+        self.table(slot).map_or(0, |table| table.scan(cursor, visit))
     }
 
     /// Returns about `count` entries from `cursor` on, each with its next cursor, and whether more may follow. Unlike
@@ -470,7 +474,7 @@ impl SlotTables {
             }
         }
         found.sort_unstable_by_key(|&(rank, entry)| (rank, entry.key(), entry.name().database));
-        // Include all entries of the last rank, because no cursor lies between equal ranks or after the highest.
+        // Keep all entries that tie with the last one: a cursor cannot point between ties or past the highest rank.
         let last = (found.len() > count).then(|| found[count.max(1) - 1].0);
         found.retain(|&(rank, _)| last.is_none_or(|last| rank <= last));
         for (rank, _) in &mut found {
@@ -493,8 +497,8 @@ impl SlotTables {
         self.prepared_txns.clear(slot);
         self.locks.clear(slot);
         self.slot_locks.clear(slot);
-        if let Some(uses) = &mut self.usage_tracker {
-            uses.get_mut().clear(slot);
+        if let Some(tracker) = &mut self.usage_tracker {
+            tracker.get_mut().clear(slot);
         }
         if self.owns(slot)
             && let Some(changes) = &mut self.key_changes
@@ -502,10 +506,11 @@ impl SlotTables {
             changes.invalidate_all();
         }
         let table = self.table_option_mut(slot).take().expect("looked at above");
-        let sums @ Totals { bytes, content_hash, record_count, marker_count } = table.totals();
+        let sums @ TableTotals { bytes, content_hash, record_count, transient_count } =
+            table.totals();
         self.entry_count -= table.len() as u64;
         self.record_count -= u64::from(record_count);
-        self.marker_count -= u64::from(marker_count);
+        self.marker_count -= u64::from(transient_count);
         let (expiries, database_sizes) =
             (self.expiries.clear(slot), self.databases.clear(slot, &table));
         self.memory_bytes = self.memory_bytes - bytes;
@@ -513,7 +518,7 @@ impl SlotTables {
         let cleared =
             ClearedSlot { table, expiries, database_sizes, breakdown: self.breakdown.clear(slot) };
         if self.journal.is_open() {
-            self.journal.add((slot, 0), sums, Undo::Cleared(Box::new(cleared)));
+            self.journal.add((slot, 0), sums, UndoOp::SlotCleared(Box::new(cleared)));
         } else {
             self.discard_cleared_slot(cleared);
         }

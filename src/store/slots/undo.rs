@@ -5,7 +5,7 @@ use std::mem;
 use sunstar_meter as meter;
 
 use super::breakdown::CategoryBytes;
-use super::journal::{ClearedSlot, SavedTotals, Undo, UndoRecord};
+use super::journal::{ClearedSlot, SavedTotals, UndoOp, UndoRecord};
 use super::tables::SlotTables;
 use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Deadlines, Entry};
@@ -24,8 +24,8 @@ impl SlotTables {
         let start = self.baseline();
         assert!(self.journal.baseline.replace(start).is_none(), "calls do not nest");
         self.journal.rules = self.context.rules;
-        if let Some(uses) = &mut self.usage_tracker {
-            uses.get_mut().protected_keys.begin_call();
+        if let Some(tracker) = &mut self.usage_tracker {
+            tracker.get_mut().protected_keys.begin_call();
         }
     }
 
@@ -73,8 +73,8 @@ impl SlotTables {
         for record in records.drain(..) {
             meter::tick(10);
             match record.step {
-                Undo::Cleared(cleared) => self.discard_cleared_slot(*cleared),
-                Undo::Edited { mut undo_log, .. } => {
+                UndoOp::SlotCleared(cleared) => self.discard_cleared_slot(*cleared),
+                UndoOp::Edited { mut undo_log, .. } => {
                     undo_log.clear();
                     self.journal.spare_undo_log = Some(undo_log);
                 }
@@ -110,8 +110,8 @@ impl SlotTables {
 
     fn undo_record(&mut self, UndoRecord { slot, position, old_totals, step }: UndoRecord) {
         match step {
-            Undo::Clock(offset) => return self.expiries.set_clock_offset(slot, offset),
-            Undo::Cleared(cleared) => {
+            UndoOp::ClockOffset(offset) => return self.expiries.set_clock_offset(slot, offset),
+            UndoOp::SlotCleared(cleared) => {
                 let ClearedSlot { table, expiries, database_sizes, breakdown } = *cleared;
                 self.breakdown.replace(slot, CategoryBytes::default(), breakdown);
                 self.expiries.restore(slot, expiries);
@@ -121,13 +121,13 @@ impl SlotTables {
                 self.slot_locks.restore(slot, &table);
                 *self.table_option_mut(slot) = Some(table);
             }
-            Undo::Inserted => {
+            UndoOp::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
                 self.breakdown.replace(slot, CategoryBytes::of(&entry), CategoryBytes::default());
                 self.reindex(slot, entry.name(), [Some(entry.deadlines()), None]);
                 self.index_ttl(slot, entry.is_record(), [entry.deadlines(), Deadlines::default()]);
             }
-            Undo::Removed(entry) => {
+            UndoOp::Removed(entry) => {
                 let (is_record, deadlines) = (entry.is_record(), entry.deadlines());
                 self.breakdown.replace(slot, CategoryBytes::default(), CategoryBytes::of(&entry));
                 self.reindex(slot, entry.name(), [None, Some(deadlines)]);
@@ -156,20 +156,20 @@ impl SlotTables {
     }
 }
 
-fn undo_change(entry: &mut Entry, step: Undo) {
+fn undo_change(entry: &mut Entry, step: UndoOp) {
     match step {
-        Undo::Replaced(old) => *entry = old,
-        Undo::MetaChanged(meta) => {
+        UndoOp::Replaced(old) => *entry = old,
+        UndoOp::MetaChanged(meta) => {
             meter::tick(entry.len() as u64 / 16);
             entry.set_meta(meta);
         }
-        Undo::Appended { length, version } => entry.truncate(length, version),
-        Undo::Overwritten { offset, bytes, version } => entry.overwrite(offset, &bytes, version),
-        Undo::Edited { undo_log, version } => {
+        UndoOp::Appended { length, version } => entry.truncate(length, version),
+        UndoOp::Overwritten { offset, bytes, version } => entry.overwrite(offset, &bytes, version),
+        UndoOp::Edited { undo_log, version } => {
             entry.large_collection_mut().expect("it was large").undo(*undo_log);
             entry.set_version(version);
         }
-        Undo::Inserted | Undo::Removed(_) | Undo::Cleared(_) | Undo::Clock(_) => {
+        UndoOp::Inserted | UndoOp::Removed(_) | UndoOp::SlotCleared(_) | UndoOp::ClockOffset(_) => {
             unreachable!("these change the table")
         }
     }

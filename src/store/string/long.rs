@@ -116,9 +116,9 @@ impl LongString {
         self.len = self.len.max(at + bytes.len());
         assert!(u32::try_from(self.len).is_ok(), "a string of {} bytes", self.len);
         for (number, within) in split_into_blocks(at..at + bytes.len()) {
-            let run = bytes.split_off(..within.len()).expect("the runs add up to the bytes");
-            meter::charge_bytes(0, 2 * run.len());
-            self.write_block(number, within.start, run);
+            let chunk = bytes.split_off(..within.len()).expect("the runs add up to the bytes");
+            meter::charge_bytes(0, 2 * chunk.len());
+            self.write_block(number, within.start, chunk);
         }
     }
 
@@ -153,9 +153,9 @@ impl LongString {
             pages.resize(number / PAGE_BLOCKS + 1, None);
         }
         let page = pages[number / PAGE_BLOCKS].get_or_insert_with(|| Rc::new([const { None }; _]));
-        let place = &mut Rc::make_mut(page)[number % PAGE_BLOCKS];
-        let is_new = place.is_none();
-        let block = place.get_or_insert_with(|| Rc::new(Block(vec![0; BLOCK_BYTES].into())));
+        let entry = &mut Rc::make_mut(page)[number % PAGE_BLOCKS];
+        let is_new = entry.is_none();
+        let block = entry.get_or_insert_with(|| Rc::new(Block(vec![0; BLOCK_BYTES].into())));
         let Block(block) = Rc::make_mut(block);
         let words = at / 8 * 8..(at + bytes.len()).next_multiple_of(8);
         let hash =
@@ -164,7 +164,7 @@ impl LongString {
         block[at..][..bytes.len()].copy_from_slice(bytes);
         self.block_hash_sum = self.block_hash_sum.wrapping_sub(before).wrapping_add(hash(block));
         if is_zero && **block == ZEROS {
-            *place = None;
+            *entry = None;
         }
     }
 
@@ -201,8 +201,9 @@ impl Drop for LongString {
             return;
         };
         for page in pages.drain(..).flatten().filter(|page| Rc::strong_count(page) == 1) {
-            let own = page.iter().flatten().filter(|block| Rc::strong_count(block) == 1).count();
-            self.lazy_free.discard_opaque(page, own.max(1));
+            let unshared =
+                page.iter().flatten().filter(|block| Rc::strong_count(block) == 1).count();
+            self.lazy_free.discard_opaque(page, unshared.max(1));
         }
     }
 }

@@ -2,11 +2,11 @@
 
 mod long;
 mod parts;
-mod text;
+mod str_ref;
 
 pub use self::long::LongString;
 pub(crate) use self::parts::StringPart;
-pub use self::text::StrRef;
+pub use self::str_ref::StrRef;
 
 #[cfg(test)]
 mod tests;

@@ -87,10 +87,11 @@ impl LongString {
                 break;
             }
         }
-        let (next, held) = (differences.next(), earlier.map_or(0, Self::len));
-        let reach = |block: usize| (block * BLOCK_BYTES).max(held).max(VALUE_MAX + 1).min(self.len);
-        let len = next.map_or(self.len, reach);
-        let added = len.saturating_sub(if first == 0 { held } else { reach(first) });
+        let (next, old_len) = (differences.next(), earlier.map_or(0, Self::len));
+        let len_at =
+            |block: usize| (block * BLOCK_BYTES).max(old_len).max(VALUE_MAX + 1).min(self.len);
+        let len = next.map_or(self.len, len_at);
+        let added = len.saturating_sub(if first == 0 { old_len } else { len_at(first) });
         part[..8].copy_from_slice([encode_u32(len), encode_u32(added)].as_flattened());
         (part, next)
     }

@@ -2,7 +2,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use super::long::{BLOCK_BYTES, LongString, PAGE_BLOCKS};
 use super::parts::StringPart;
-use super::text::StrRef;
+use super::str_ref::StrRef;
 use crate::tree::LazyFreeQueue;
 
 /// Applies the diff from `earlier` to `later` to `copy`, and returns the diff's size in bytes.

@@ -10,20 +10,20 @@ pub const CHUNK_LEN: usize = 9;
 
 /// A dense vector stored in reference-counted chunks.
 #[derive(Clone)]
-pub(crate) struct Chunks<T> {
+pub(crate) struct ChunkedVec<T> {
     /// The chunks. All but the last are full, and none is empty.
     chunks: Vec<Rc<[T; CHUNK_LEN]>>,
     /// The number of items. The rest of the last chunk holds default values.
     len: usize,
 }
 
-impl<T> Default for Chunks<T> {
+impl<T> Default for ChunkedVec<T> {
     fn default() -> Self {
         Self { chunks: Vec::new(), len: 0 }
     }
 }
 
-impl<T: Clone + Default> Chunks<T> {
+impl<T: Clone + Default> ChunkedVec<T> {
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
@@ -69,8 +69,8 @@ impl<T: Clone + Default> Chunks<T> {
 
     /// Returns whether `other` shares chunk `number`, which implies equal items because writes copy shared chunks.
     pub(crate) fn shares_chunk(&self, other: &Self, number: usize) -> bool {
-        let (here, there) = (self.chunks.get(number), other.chunks.get(number));
-        here.zip(there).is_some_and(|(here, there)| Rc::ptr_eq(here, there))
+        let (ours, theirs) = (self.chunks.get(number), other.chunks.get(number));
+        ours.zip(theirs).is_some_and(|(ours, theirs)| Rc::ptr_eq(ours, theirs))
     }
 
     /// Drops the chunks that are not needed for the first `len` items.
@@ -102,14 +102,14 @@ impl<T: Clone + Default> Chunks<T> {
 mod tests {
     use super::*;
 
-    fn collect_items(chunks: &Chunks<String>) -> Vec<String> {
+    fn collect_items(chunks: &ChunkedVec<String>) -> Vec<String> {
         (0..chunks.len()).map(|at| chunks.get(at).expect("below len").clone()).collect()
     }
 
     #[test]
     fn matches_a_vector_and_clones_are_unaffected() {
         let mut rng = fastrand::Rng::with_seed(3);
-        let (mut chunks, mut model) = (Chunks::default(), Vec::new());
+        let (mut chunks, mut model) = (ChunkedVec::default(), Vec::new());
         let mut frozen = (chunks.clone(), model.clone());
         for step in 0..4_000 {
             let grows = step / 500 % 2 == 0;
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_write_copies_only_its_chunk() {
-        let mut chunks = Chunks::default();
+        let mut chunks = ChunkedVec::default();
         (0..3 * CHUNK_LEN).for_each(|number| chunks.push(number));
         let frozen = chunks.clone();
         *chunks.get_mut(CHUNK_LEN) = 0;

@@ -220,7 +220,7 @@ impl CompactEntry {
         self.content_mut().copy_from_slice(content);
     }
 
-    /// Replaces the expiry alone.
+    /// Replaces the entry's expiry, leaving its value unchanged.
     pub(crate) fn set_expiry(&mut self, new: u64) {
         let is_inline = fits_inline(self.len(), new);
         match self {
@@ -281,13 +281,13 @@ impl CompactEntry {
             .with_database(self.database());
     }
 
-    /// Concatenates `parts`, starting with the key, into heap storage of at least `room` bytes.
-    fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], expiry: u64, room: usize) -> Self {
-        let room = room.next_multiple_of(ALLOC_GRANULARITY);
+    /// Concatenates `parts`, starting with the key, into heap storage of at least `capacity` bytes.
+    fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], expiry: u64, capacity: usize) -> Self {
+        let capacity = capacity.next_multiple_of(ALLOC_GRANULARITY);
         let (key, end) =
             (heap_len(parts[0].len()), heap_len(parts.iter().map(|it| it.len()).sum()));
-        if is_ref_counted(room) {
-            let mut storage: Rc<[u8]> = iter::repeat_n(0, room).collect();
+        if is_ref_counted(capacity) {
+            let mut storage: Rc<[u8]> = iter::repeat_n(0, capacity).collect();
             parts.into_iter().fold(Rc::make_mut(&mut storage), |free, part| {
                 let (filled, rest) = free.split_at_mut(part.len());
                 filled.copy_from_slice(part);
@@ -295,11 +295,11 @@ impl CompactEntry {
             });
             return Self::Counted { kind, database: 0, key, end, expiry, storage };
         }
-        let mut storage = Vec::with_capacity(room);
+        let mut storage = Vec::with_capacity(capacity);
         for part in parts {
             storage.extend_from_slice(part);
         }
-        storage.resize(room, 0);
+        storage.resize(capacity, 0);
         Self::Heap { kind, database: 0, key, end, expiry, storage: storage.into_boxed_slice() }
     }
 
@@ -313,8 +313,9 @@ impl CompactEntry {
 
 /// Returns whether storage of this size is reference-counted. The counts must fit in the allocator's padding, because
 /// the memory estimate by which replicas reject commands excludes them.
-fn is_ref_counted(room: usize) -> bool {
-    room >= REF_COUNTED_BYTES_MIN && (room + RC_HEADER_BYTES) as u64 <= allocated_size(room as u64)
+fn is_ref_counted(capacity: usize) -> bool {
+    capacity >= REF_COUNTED_BYTES_MIN
+        && (capacity + RC_HEADER_BYTES) as u64 <= allocated_size(capacity as u64)
 }
 
 #[inline]
@@ -343,11 +344,11 @@ const fn max_capacity(bytes: usize) -> usize {
     bytes + bytes / 8 + ALLOC_GRANULARITY
 }
 
-fn grow_storage(storage: &mut Box<[u8]>, room: usize) {
-    let room = room.next_multiple_of(ALLOC_GRANULARITY);
+fn grow_storage(storage: &mut Box<[u8]>, capacity: usize) {
+    let capacity = capacity.next_multiple_of(ALLOC_GRANULARITY);
     let mut bytes = mem::take(storage).into_vec();
-    bytes.reserve_exact(room - bytes.len());
-    bytes.resize(room, 0);
+    bytes.reserve_exact(capacity - bytes.len());
+    bytes.resize(capacity, 0);
     *storage = bytes.into_boxed_slice();
 }
 
@@ -417,7 +418,7 @@ mod tests {
 
     #[test]
     fn storage_is_reused_while_it_fits_and_given_back_when_much_is_unused() {
-        let room = |compact: &CompactEntry| match compact {
+        let capacity = |compact: &CompactEntry| match compact {
             CompactEntry::Heap { storage, .. } => storage.len(),
             CompactEntry::Counted { storage, .. } => storage.len(),
             _ => 0,
@@ -428,10 +429,10 @@ mod tests {
         compact.set_expiry(5);
         assert_eq!(compact.content().as_ptr(), before, "reused");
         compact.set(None, &[3; 100], 0);
-        assert_eq!(room(&compact), 112);
+        assert_eq!(capacity(&compact), 112);
         compact.set(None, &[4; 29], 5);
-        assert_eq!(room(&compact), 32, "an expiry takes none");
+        assert_eq!(capacity(&compact), 32, "an expiry takes none");
         compact.set_expiry(0);
-        assert_eq!(room(&compact), 0);
+        assert_eq!(capacity(&compact), 0);
     }
 }

@@ -15,21 +15,21 @@ use super::entry::Entry;
 
 /// The sort key that orders an entry's expiry within its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Expiry {
+pub(crate) struct ExpiryKey {
     /// The entry's earliest deadline, on its slot's clock.
     pub(crate) deadline: u64,
     pub(crate) hash: u64,
 }
 
-/// A tournament tree over the earliest [`Expiry`] of each block of a table.
+/// A tournament tree over the earliest [`ExpiryKey`] of each block of a table.
 #[derive(Clone, Default)]
 pub(super) struct ExpiryTree {
     /// The tree as an array: node 1 is the root, and node `n` has the children `2n` and `2n + 1`. The second half holds
     /// one leaf per table block. Empty until an entry has a deadline.
-    nodes: Box<[Expiry]>,
+    nodes: Box<[ExpiryKey]>,
 }
 
-impl Expiry {
+impl ExpiryKey {
     /// The key for "no deadline", which sorts after all others.
     const NEVER: Self = Self { deadline: u64::MAX, hash: u64::MAX };
 
@@ -51,37 +51,37 @@ pub(super) fn first_deadline(entries: &[Entry]) -> u64 {
 }
 
 /// Returns the first of `entries` to expire. Hashes only the names of the entries with the earliest deadline.
-pub(super) fn first_expiry(entries: &[Entry]) -> Option<Expiry> {
+pub(super) fn first_expiry(entries: &[Entry]) -> Option<ExpiryKey> {
     let deadline = Some(first_deadline(entries)).filter(|&deadline| deadline != 0)?;
     let tied = entries.iter().filter(|entry| entry.deadlines().earliest() == deadline);
-    tied.map(|entry| Expiry { deadline, hash: entry.hash() }).min()
+    tied.map(|entry| ExpiryKey { deadline, hash: entry.hash() }).min()
 }
 
 pub(super) fn first_expiry_where(
     entries: &[Entry],
-    fits: &dyn Fn(Expiry) -> bool,
-) -> Option<Expiry> {
+    filter: &dyn Fn(ExpiryKey) -> bool,
+) -> Option<ExpiryKey> {
     let all = entries
         .iter()
-        .filter_map(|it| Expiry::new(it.deadlines().earliest(), it.hash()).into_option());
-    all.filter(|&due| fits(due)).min()
+        .filter_map(|it| ExpiryKey::new(it.deadlines().earliest(), it.hash()).into_option());
+    all.filter(|&due| filter(due)).min()
 }
 
 impl ExpiryTree {
-    /// Whether no entry has had a deadline.
+    /// Returns whether the tree is empty because no entry of the table has had a deadline yet.
     #[inline]
     pub(super) const fn is_unused(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    pub(super) fn earliest(&self) -> Option<Expiry> {
+    pub(super) fn earliest(&self) -> Option<ExpiryKey> {
         self.nodes.get(1)?.into_option()
     }
 
     /// Returns the earliest expiry in `block`, or `NEVER` if it has none.
     #[inline]
-    pub(super) fn earliest_in_block(&self, block: usize) -> Expiry {
-        self.nodes.get(self.leaf_count() + block).copied().unwrap_or(Expiry::NEVER)
+    pub(super) fn earliest_in_block(&self, block: usize) -> ExpiryKey {
+        self.nodes.get(self.leaf_count() + block).copied().unwrap_or(ExpiryKey::NEVER)
     }
 
     /// Records that an entry's earliest deadline in `block` changed from `old` to `new`, where 0 means no deadline or
@@ -96,26 +96,27 @@ impl ExpiryTree {
         entries: impl FnOnce() -> &'a [Entry],
     ) {
         let first = self.earliest_in_block(block);
-        if Expiry::new(new, hash) < first {
-            self.set(block, Expiry::new(new, hash));
-        } else if old != 0 && Expiry::new(old, hash) == first {
-            self.set(block, first_expiry(entries()).unwrap_or(Expiry::NEVER));
+        if ExpiryKey::new(new, hash) < first {
+            self.set(block, ExpiryKey::new(new, hash));
+        } else if old != 0 && ExpiryKey::new(old, hash) == first {
+            self.set(block, first_expiry(entries()).unwrap_or(ExpiryKey::NEVER));
         }
     }
 
-    /// Returns the earliest expiry for which `fits` is true, skipping blocks that cannot beat the best so far.
+    /// Returns the earliest expiry for which `filter` is true, skipping blocks that cannot beat the best so far.
     pub(super) fn earliest_matching<'a>(
         &self,
         entries: &dyn Fn(usize) -> &'a [Entry],
-        fits: &dyn Fn(Expiry) -> bool,
-    ) -> Option<Expiry> {
-        let (mut best, mut open) = (Expiry::NEVER, vec![1]);
+        filter: &dyn Fn(ExpiryKey) -> bool,
+    ) -> Option<ExpiryKey> {
+        let (mut best, mut open) = (ExpiryKey::NEVER, vec![1]);
         while let Some(node) = open.pop() {
             if self.nodes.get(node).is_none_or(|&first| first >= best) {
                 continue;
             }
             if let Some(block) = node.checked_sub(self.leaf_count()) {
-                best = best.min(first_expiry_where(entries(block), fits).unwrap_or(Expiry::NEVER));
+                best = best
+                    .min(first_expiry_where(entries(block), filter).unwrap_or(ExpiryKey::NEVER));
             } else {
                 let earlier = 2 * node + usize::from(self.nodes[2 * node + 1] == self.nodes[node]);
                 open.extend([earlier ^ 1, earlier]);
@@ -124,13 +125,13 @@ impl ExpiryTree {
         best.into_option()
     }
 
-    /// A block that has a deadline, chosen by the bits of a random number.
+    /// Picks a table block that contains an expiring entry, using the bits of a random number.
     pub(super) fn random_block(&self, mut draw: u64) -> Option<usize> {
         self.earliest()?;
         let mut node = 1;
         while node < self.leaf_count() {
             let child = 2 * node + usize::from(draw & 1 == 1);
-            node = if self.nodes[child] == Expiry::NEVER { child ^ 1 } else { child };
+            node = if self.nodes[child] == ExpiryKey::NEVER { child ^ 1 } else { child };
             draw >>= 1;
         }
         Some(node - self.leaf_count())
@@ -149,7 +150,7 @@ impl ExpiryTree {
         self.nodes.len() / 2
     }
 
-    fn set(&mut self, block: usize, first: Expiry) {
+    fn set(&mut self, block: usize, first: ExpiryKey) {
         if block >= self.leaf_count() {
             self.resize((block + 1).next_power_of_two());
         }
@@ -162,7 +163,7 @@ impl ExpiryTree {
     }
 
     fn resize(&mut self, width: usize) {
-        let (mut nodes, kept) = (vec![Expiry::NEVER; 2 * width], self.leaf_count().min(width));
+        let (mut nodes, kept) = (vec![ExpiryKey::NEVER; 2 * width], self.leaf_count().min(width));
         nodes[width..][..kept].copy_from_slice(&self.nodes[self.leaf_count()..][..kept]);
         for node in (1..width).rev() {
             nodes[node] = nodes[2 * node].min(nodes[2 * node + 1]);
@@ -200,12 +201,14 @@ mod tests {
                     None => {}
                 }
                 let expiring = table.entries().filter(|it| it.expiry() != 0);
-                let all: Vec<_> = expiring.map(|it| Expiry::new(it.expiry(), it.hash())).collect();
-                let (first, fits) = (all.iter().copied().min(), |it: Expiry| it.hash % 16 == 1);
+                let all: Vec<_> =
+                    expiring.map(|it| ExpiryKey::new(it.expiry(), it.hash())).collect();
+                let (first, filter) =
+                    (all.iter().copied().min(), |it: ExpiryKey| it.hash % 16 == 1);
                 assert_eq!(table.first_expiry(), first, "{keys} keys, step {step}");
                 assert_eq!(table.first_deadline(), first.map_or(0, |it| it.deadline));
-                let first_fitting = all.into_iter().filter(|&it| fits(it)).min();
-                assert_eq!(table.first_expiry_where(&fits), first_fitting);
+                let first_fitting = all.into_iter().filter(|&it| filter(it)).min();
+                assert_eq!(table.first_expiry_where(&filter), first_fitting);
                 let any = table.random_expiring(rng.u64(..)).map(|at| table.entry(at).unwrap());
                 assert_eq!(any.map(|it| it.expiry() != 0), first.map(|_| true));
             }

@@ -199,11 +199,11 @@ impl Entry {
     /// Replaces the value, version and expiry.
     #[inline]
     pub(crate) fn set(&mut self, value: &[u8], meta: Meta) {
-        self.set_typed(None, value, meta);
+        self.set_with_kind(None, value, meta);
     }
 
     #[inline]
-    fn set_typed(&mut self, kind: Option<Kind>, value: &[u8], meta: Meta) {
+    fn set_with_kind(&mut self, kind: Option<Kind>, value: &[u8], meta: Meta) {
         self.bytes.set(kind, value, meta.expiry);
         self.set_version_and_flags(meta);
     }
@@ -292,7 +292,7 @@ impl Entry {
     ) {
         let kind = collection.kind();
         match collection.into_storage() {
-            Storage::Packed(bytes) => self.set_typed(Some(kind), &bytes, meta),
+            Storage::Packed(bytes) => self.set_with_kind(Some(kind), &bytes, meta),
             Storage::Large(large) => self.set_large(Large::clone(&large), meta, lazy_free),
         }
     }
@@ -311,36 +311,39 @@ impl Entry {
     }
 
     /// Creates an entry without a key from one segment of a value's [transfer encoding](Self::encode_part).
-    pub fn from_part(form: Format, value: &[u8]) -> Self {
-        Self::from_parts([(form, value)])
+    pub fn from_part(format: Format, value: &[u8]) -> Self {
+        Self::from_parts([(format, value)])
     }
 
     /// Creates an entry without a key from the segments of a value's transfer encoding.
     pub fn from_parts<'a>(parts: impl IntoIterator<Item = (Format, &'a [u8])>) -> Self {
         let mut entry = Self::EMPTY;
-        for (form, value) in parts {
-            entry.load(form, value, Meta::default(), LazyFree::default());
+        for (format, value) in parts {
+            entry.load(format, value, Meta::default(), LazyFree::default());
         }
         entry
     }
 
     /// Loads a value, or a further part of it, from a snapshot or slot transfer.
-    pub(crate) fn load(&mut self, form: Format, value: &[u8], meta: Meta, lazy_free: LazyFree) {
-        let held = if form.is_continuation() { self.bytes.take_shared() } else { None };
-        match form {
+    pub(crate) fn load(&mut self, format: Format, value: &[u8], meta: Meta, lazy_free: LazyFree) {
+        let existing = if format.is_continuation() { self.bytes.take_shared() } else { None };
+        match format {
             Format::String => self.set(value, meta),
-            Format::Packed(kind) => self.set_typed(Some(kind), value, meta),
+            Format::Packed(kind) => self.set_with_kind(Some(kind), value, meta),
             Format::FirstPart(kind) | Format::NextPart(kind) => {
-                let mut large = match held {
-                    Some(BigValue::Collection(held)) if held.kind() == kind => held,
+                let mut large = match existing {
+                    Some(BigValue::Collection(existing)) if existing.kind() == kind => existing,
                     _ => Large::new(kind),
                 };
                 large.apply_part(value);
                 self.set_large(large, meta, lazy_free);
             }
             Format::FirstStringPart | Format::NextStringPart => {
-                let mut string =
-                    if let Some(BigValue::String(held)) = held { held } else { LongString::new() };
+                let mut string = if let Some(BigValue::String(existing)) = existing {
+                    existing
+                } else {
+                    LongString::new()
+                };
                 string.apply_part(StringPart::parse_trusted(value));
                 self.set_long(string, meta, lazy_free);
             }
@@ -356,7 +359,7 @@ impl Entry {
         at: DiffCursor,
         about_bytes: usize,
     ) -> (Format, Cow<'_, [u8]>, Option<DiffCursor>) {
-        let (form, part, next) = match self.bytes.big_value() {
+        let (format, part, next) = match self.bytes.big_value() {
             None => return (self.value_encoding(), self.embedded_value().into(), None),
             Some(BigValue::Collection(large)) => {
                 large.encode_part(earlier.and_then(Self::as_large), at, about_bytes)
@@ -365,7 +368,7 @@ impl Entry {
                 encode_string_part(string, earlier.and_then(Self::as_long), at, about_bytes)
             }
         };
-        (form, part.into(), next)
+        (format, part.into(), next)
     }
 
     /// Returns the encoding form of a short string or small collection.
@@ -441,13 +444,13 @@ impl Entry {
     fn content_hash_with(
         &self,
         hash: u64,
-        of_large: impl Fn(&Large) -> u64,
-        of_long: impl Fn(&LongString) -> u64,
+        hash_large: impl Fn(&Large) -> u64,
+        hash_long: impl Fn(&LongString) -> u64,
     ) -> u64 {
         let value = match self.bytes.big_value() {
             None => self.value_encoding().hash(hash, self.embedded_value()),
-            Some(BigValue::Collection(large)) => keyed_hash(hash, large.kind(), of_large(large)),
-            Some(BigValue::String(string)) => hash_of_string(hash, of_long(string)),
+            Some(BigValue::Collection(large)) => keyed_hash(hash, large.kind(), hash_large(large)),
+            Some(BigValue::String(string)) => hash_of_string(hash, hash_long(string)),
         };
         value.wrapping_add(self.meta_hash(hash))
     }
@@ -461,11 +464,11 @@ impl Entry {
 
     /// Returns whether `other`, an entry with the same name, has the same value, version and expiry.
     pub(crate) fn has_same_content(&self, other: &Self) -> bool {
-        let outline = |it: &Self| {
+        let summary = |it: &Self| {
             let shared = (it.as_large().map(Large::hash), it.as_long().map(LongString::hash));
             (it.version_and_flags, it.expiry(), it.kind(), shared)
         };
-        outline(self) == outline(other) && self.bytes.content() == other.bytes.content()
+        summary(self) == summary(other) && self.bytes.content() == other.bytes.content()
     }
 }
 
@@ -531,14 +534,14 @@ impl<'a> Name<'a> {
     }
 
     /// Returns what a snapshot or transfer record adds to the content hash, assuming that it replaces nothing.
-    pub fn record_hash(&self, form: Format, value: &[u8], meta: Meta) -> u64 {
+    pub fn record_hash(&self, format: Format, value: &[u8], meta: Meta) -> u64 {
         let key = self.hash();
-        let stamp = if form.is_continuation() {
+        let stamp = if format.is_continuation() {
             0
         } else {
             content_hash::of_meta(key, meta.version, meta.expiry)
         };
-        form.hash(key, value).wrapping_add(stamp)
+        format.hash(key, value).wrapping_add(stamp)
     }
 
     /// Returns the size above which a string under this name is stored as a long string. All strings of cluster
@@ -549,7 +552,7 @@ impl<'a> Name<'a> {
     }
 
     /// Returns whether this names a transient record, such as that of a `WATCH`, a blocked client or a lock.
-    pub fn is_marker(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         self.is_record && records::is_transient(self.key)
     }
 

@@ -25,7 +25,7 @@ const V3_KEY_OVERHEAD: u64 = 72;
     clippy::inline_always,
     reason = "twice in every write, and the parts share their branches"
 )]
-pub fn bytes_of(entry: &Entry) -> MemoryCost {
+pub fn entry_cost(entry: &Entry) -> MemoryCost {
     let mut own = MemoryCost::uniform(KEY_OVERHEAD);
     if entry.len() > INLINE_MAX {
         let (actual, legacy) =
@@ -59,7 +59,7 @@ mod tests {
     fn an_expiry_costs_less_than_in_the_legacy_accounting() {
         let cost = |value: &[u8], expiry| {
             let MemoryCost { actual, legacy } =
-                bytes_of(&Entry::new(Name::of_key(&[1; 16]), value, Meta { version: 1, expiry }));
+                entry_cost(&Entry::new(Name::of_key(&[1; 16]), value, Meta { version: 1, expiry }));
             [actual, legacy]
         };
         assert_eq!(cost(&[2; 16], 0), [60, 60]);

@@ -61,8 +61,8 @@ impl HashIndex {
         if (self.used_buckets + 1) * 4 > self.buckets() * 3 {
             let buckets = ((self.used_buckets + 1) * 2).next_power_of_two();
             if self.is_narrow() && buckets > NARROW_BUCKETS_MAX {
-                let whole = |it: Bucket| Bucket { hash: hash_at(it.entry as usize - 1), ..it };
-                self.resize(buckets, whole);
+                let rehash = |it: Bucket| Bucket { hash: hash_at(it.entry as usize - 1), ..it };
+                self.resize(buckets, rehash);
             } else {
                 self.resize(buckets, identity);
             }
@@ -106,13 +106,13 @@ impl HashIndex {
     /// The cursor is incremented in reversed bit order, so a small table's bucket maps to consecutive cursors of a
     /// larger one. The table may therefore be resized, or replaced by one with the same keys, without skipping a key
     /// that exists throughout. Keys may be visited twice. Source: Pieter Noordhuis' `dictScan` in Redis.
-    pub(crate) fn scan(&self, cursor: u32, mut meet: impl FnMut(usize)) -> u32 {
+    pub(crate) fn scan(&self, cursor: u32, mut visit: impl FnMut(usize)) -> u32 {
         let Some(mask) = self.buckets().checked_sub(1) else { return 0 };
         let home = cursor as usize & mask;
         let mut at = home;
         while let Some(position) = (self.get(at).entry as usize).checked_sub(1) {
             if self.get(at).hash as usize & mask == home {
-                meet(position);
+                visit(position);
             }
             at = (at + 1) & mask;
         }
@@ -198,15 +198,15 @@ mod tests {
         for (position, &hash) in hashes.iter().enumerate() {
             assert_eq!(index.find(hash, |found| found == position), Some(position));
         }
-        let (mut met, mut cursor) = (Vec::new(), 0);
+        let (mut seen, mut cursor) = (Vec::new(), 0);
         loop {
-            cursor = index.scan(cursor, |position| met.push(position));
+            cursor = index.scan(cursor, |position| seen.push(position));
             if cursor == 0 {
                 break;
             }
         }
-        met.sort_unstable();
-        assert!(met.into_iter().eq(0..hashes.len()));
+        seen.sort_unstable();
+        assert!(seen.into_iter().eq(0..hashes.len()));
     }
 
     #[test]

@@ -17,25 +17,25 @@ mod deadlines;
 mod entry;
 mod footprint;
 mod hash_index;
-mod located;
+mod location;
 pub mod records;
 
 use std::mem;
 use std::rc::Rc;
 
-use self::chunks::Chunks;
+use self::chunks::ChunkedVec;
 use self::deadlines::ExpiryTree;
 use self::hash_index::HashIndex;
 use crate::allocation::MemoryCost;
 
 pub use self::chunks::CHUNK_LEN;
 pub(crate) use self::compact::REF_COUNTED_BYTES_MIN;
-pub(crate) use self::deadlines::Expiry;
+pub(crate) use self::deadlines::ExpiryKey;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, Meta, Name, VERSION_END};
-pub use self::footprint::{bytes_of, v3_memory_cost};
-pub use self::located::Location;
-pub(crate) use self::located::leading_arguments;
+pub use self::footprint::{entry_cost, v3_memory_cost};
+pub use self::location::Location;
+pub(crate) use self::location::leading_arguments;
 
 const SMALL_TABLE_KEYS_MAX: usize = 8;
 
@@ -50,15 +50,15 @@ pub enum Table {
 
 /// Running totals of a table's content, updated on every change. Stored next to data that lookups touch anyway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct TableTotals {
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub bytes: MemoryCost,
     /// The order-independent sum of the entries' content hashes, which cover key, value, version and expiry.
     pub content_hash: u64,
     /// The number of internal records, which are entries that are not user keys.
     pub record_count: u32,
-    /// The number of internal records that are markers, such as the watch marks of absent keys.
-    pub marker_count: u32,
+    /// The number of transient internal records, such as those that track `WATCH` on absent keys.
+    pub transient_count: u32,
 }
 
 /// A table of a few keys. The field order keeps the reference count and all metadata in one cache line.
@@ -68,7 +68,7 @@ pub struct SmallTable {
     /// The last byte of each key's hash. Those past `count` are stale.
     fingerprints: [u8; SMALL_TABLE_KEYS_MAX],
     count: u8,
-    totals: Totals,
+    totals: TableTotals,
     /// The table's entries. The first `count` are in use, and the rest are empty.
     entries: [Entry; SMALL_TABLE_KEYS_MAX],
 }
@@ -76,75 +76,75 @@ pub struct SmallTable {
 /// A table that stores its entries in a vector and finds them through a hash index.
 #[derive(Clone, Default)]
 pub struct IndexedTable {
-    entries: Chunks<Entry>,
+    entries: ChunkedVec<Entry>,
     /// The position of every entry by its key's hash.
     index: Rc<HashIndex>,
     deadlines: ExpiryTree,
-    totals: Totals,
+    totals: TableTotals,
 }
 
 impl Table {
     pub(crate) fn new() -> Self {
         let (fingerprints, entries) = ([0; _], [const { Entry::EMPTY }; _]);
-        let table = SmallTable { fingerprints, count: 0, totals: Totals::default(), entries };
+        let table = SmallTable { fingerprints, count: 0, totals: TableTotals::default(), entries };
         Self::Small(Rc::new(table))
     }
 
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
-            Self::Small(few) => usize::from(few.count),
-            Self::Indexed(many) => many.entries.len(),
+            Self::Small(small) => usize::from(small.count),
+            Self::Indexed(indexed) => indexed.entries.len(),
         }
     }
 
     #[inline]
     pub(crate) fn entry(&self, position: usize) -> Option<&Entry> {
         match self {
-            Self::Small(few) => few.entries[..usize::from(few.count)].get(position),
-            Self::Indexed(many) => many.entries.get(position),
+            Self::Small(small) => small.entries[..usize::from(small.count)].get(position),
+            Self::Indexed(indexed) => indexed.entries.get(position),
         }
     }
 
     /// Returns the table's running totals.
     #[inline]
-    pub fn totals(&self) -> Totals {
+    pub fn totals(&self) -> TableTotals {
         match self {
-            Self::Small(few) => few.totals,
-            Self::Indexed(many) => many.totals,
+            Self::Small(small) => small.totals,
+            Self::Indexed(indexed) => indexed.totals,
         }
     }
 
     #[inline]
-    pub(crate) fn totals_mut(&mut self) -> &mut Totals {
+    pub(crate) fn totals_mut(&mut self) -> &mut TableTotals {
         match self {
-            Self::Small(few) => &mut Rc::make_mut(few).totals,
-            Self::Indexed(many) => &mut Rc::make_mut(many).totals,
+            Self::Small(small) => &mut Rc::make_mut(small).totals,
+            Self::Indexed(indexed) => &mut Rc::make_mut(indexed).totals,
         }
     }
 
     pub(crate) fn block_count(&self) -> usize {
         match self {
             Self::Small(_) => 1,
-            Self::Indexed(many) => many.entries.chunk_count(),
+            Self::Indexed(indexed) => indexed.entries.chunk_count(),
         }
     }
 
     /// The entries of a block; none if there is no such block.
     pub(crate) fn block(&self, number: usize) -> &[Entry] {
         match self {
-            Self::Small(few) if number == 0 => &few.entries[..usize::from(few.count)],
+            Self::Small(small) if number == 0 => &small.entries[..usize::from(small.count)],
             Self::Small(_) => &[],
-            Self::Indexed(many) => many.entries.chunk(number),
+            Self::Indexed(indexed) => indexed.entries.chunk(number),
         }
     }
 
     /// Returns whether `other` shares block `number`, and thus its entries. Compares only pointers.
     pub(crate) fn shares_block(&self, other: &Self, number: usize) -> bool {
         match (self, other) {
-            (Self::Small(here), Self::Small(there)) => Rc::ptr_eq(here, there),
-            (Self::Indexed(here), Self::Indexed(there)) => {
-                here.entries.shares_chunk(&there.entries, number)
+            (Self::Small(ours), Self::Small(theirs)) => Rc::ptr_eq(ours, theirs),
+            (Self::Indexed(ours), Self::Indexed(theirs)) => {
+                ours.entries.shares_chunk(&theirs.entries, number)
             }
             _ => false,
         }
@@ -153,8 +153,8 @@ impl Table {
     /// Returns whether a clone, such as a snapshot's, shares this table.
     pub(crate) fn is_shared(&self) -> bool {
         match self {
-            Self::Small(few) => Rc::strong_count(few) > 1,
-            Self::Indexed(many) => Rc::strong_count(many) > 1,
+            Self::Small(small) => Rc::strong_count(small) > 1,
+            Self::Indexed(indexed) => Rc::strong_count(indexed) > 1,
         }
     }
 
@@ -164,10 +164,10 @@ impl Table {
         match self {
             _ if len == 0 => *self = Self::new(),
             Self::Small(_) => {}
-            Self::Indexed(many) => {
-                let many = Rc::make_mut(many);
-                (many.index, many.deadlines) = Default::default();
-                many.entries.truncate_chunks(len);
+            Self::Indexed(indexed) => {
+                let indexed = Rc::make_mut(indexed);
+                (indexed.index, indexed.deadlines) = Default::default();
+                indexed.entries.truncate_chunks(len);
             }
         }
     }
@@ -181,11 +181,12 @@ impl Table {
     pub(crate) fn find(&self, hash: u64, name: Name<'_>) -> Option<usize> {
         let hash = lookup_hash(hash);
         match self {
-            Self::Small(few) => few.find(hash, name),
-            Self::Indexed(many) => {
-                let held =
-                    |position| many.entries.get(position).is_some_and(|entry| entry.has_name(name));
-                many.index.find(hash, held)
+            Self::Small(small) => small.find(hash, name),
+            Self::Indexed(indexed) => {
+                let matches = |position| {
+                    indexed.entries.get(position).is_some_and(|entry| entry.has_name(name))
+                };
+                indexed.index.find(hash, matches)
             }
         }
     }
@@ -199,27 +200,28 @@ impl Table {
         self.find_by(hash, |_| true)
     }
 
-    fn find_by(&self, hash: u64, fits: impl Fn(&Entry) -> bool) -> Option<&Entry> {
-        let is_it = |entry: &&Entry| fits(entry) && entry.hash() == hash;
+    fn find_by(&self, hash: u64, filter: impl Fn(&Entry) -> bool) -> Option<&Entry> {
+        let is_match = |entry: &&Entry| filter(entry) && entry.hash() == hash;
         match self {
-            Self::Small(_) => self.block(0).iter().find(is_it),
-            Self::Indexed(many) => {
-                let held = |position| many.entries.get(position).as_ref().is_some_and(is_it);
-                many.entries.get(many.index.find(lookup_hash(hash), held)?)
+            Self::Small(_) => self.block(0).iter().find(is_match),
+            Self::Indexed(indexed) => {
+                let matches_at =
+                    |position| indexed.entries.get(position).as_ref().is_some_and(is_match);
+                indexed.entries.get(indexed.index.find(lookup_hash(hash), matches_at)?)
             }
         }
     }
 
     /// Visits the entries at `cursor`, and returns the next cursor, or 0 at the end. A full scan visits every key that
     /// exists throughout: see [`HashIndex::scan`].
-    pub(crate) fn scan<'a>(&'a self, cursor: u32, mut meet: impl FnMut(&'a Entry)) -> u32 {
+    pub(crate) fn scan<'a>(&'a self, cursor: u32, mut visit: impl FnMut(&'a Entry)) -> u32 {
         match self {
             Self::Small(_) => {
-                self.block(0).iter().for_each(meet);
+                self.block(0).iter().for_each(visit);
                 0
             }
-            Self::Indexed(many) => many.index.scan(cursor, |position| {
-                meet(many.entries.get(position).expect("the index knows the entries"));
+            Self::Indexed(indexed) => indexed.index.scan(cursor, |position| {
+                visit(indexed.entries.get(position).expect("the index knows the entries"));
             }),
         }
     }
@@ -234,15 +236,15 @@ impl Table {
 
     /// Returns the entry at `position` for writing, with the totals that the caller must update.
     #[inline]
-    pub(crate) fn entry_mut(&mut self, position: usize) -> (&mut Entry, &mut Totals) {
+    pub(crate) fn entry_mut(&mut self, position: usize) -> (&mut Entry, &mut TableTotals) {
         match self {
-            Self::Small(few) => {
-                let few = Rc::make_mut(few);
-                (&mut few.entries[position], &mut few.totals)
+            Self::Small(small) => {
+                let small = Rc::make_mut(small);
+                (&mut small.entries[position], &mut small.totals)
             }
-            Self::Indexed(many) => {
-                let many = Rc::make_mut(many);
-                (many.entries.get_mut(position), &mut many.totals)
+            Self::Indexed(indexed) => {
+                let indexed = Rc::make_mut(indexed);
+                (indexed.entries.get_mut(position), &mut indexed.totals)
             }
         }
     }
@@ -256,14 +258,16 @@ impl Table {
     fn push_entry(&mut self, entry: Entry) -> usize {
         let position = self.len();
         match self {
-            Self::Small(few) if position < SMALL_TABLE_KEYS_MAX => Rc::make_mut(few).push(entry),
-            Self::Small(few) => {
-                let mut many = IndexedTable { totals: few.totals, ..IndexedTable::default() };
-                Rc::make_mut(few).entries.iter_mut().for_each(|old| many.push(mem::take(old)));
-                many.push(entry);
-                *self = Self::Indexed(Rc::new(many));
+            Self::Small(small) if position < SMALL_TABLE_KEYS_MAX => {
+                Rc::make_mut(small).push(entry)
             }
-            Self::Indexed(many) => Rc::make_mut(many).push(entry),
+            Self::Small(small) => {
+                let mut indexed = IndexedTable { totals: small.totals, ..IndexedTable::default() };
+                Rc::make_mut(small).entries.iter_mut().for_each(|old| indexed.push(mem::take(old)));
+                indexed.push(entry);
+                *self = Self::Indexed(Rc::new(indexed));
+            }
+            Self::Indexed(indexed) => Rc::make_mut(indexed).push(entry),
         }
         position
     }
@@ -271,8 +275,8 @@ impl Table {
     /// Removes the entry at `position`; the last one takes its place.
     pub(crate) fn remove(&mut self, position: usize) -> Entry {
         match self {
-            Self::Small(few) => Rc::make_mut(few).remove(position),
-            Self::Indexed(many) => Rc::make_mut(many).remove(position),
+            Self::Small(small) => Rc::make_mut(small).remove(position),
+            Self::Indexed(indexed) => Rc::make_mut(indexed).remove(position),
         }
     }
 
@@ -281,12 +285,12 @@ impl Table {
         let last = self.push_entry(entry);
         match self {
             _ if position == last => {}
-            Self::Small(few) => {
-                let few = Rc::make_mut(few);
-                few.entries.swap(position, last);
-                few.fingerprints.swap(position, last);
+            Self::Small(small) => {
+                let small = Rc::make_mut(small);
+                small.entries.swap(position, last);
+                small.fingerprints.swap(position, last);
             }
-            Self::Indexed(many) => Rc::make_mut(many).swap_with_last(position),
+            Self::Indexed(indexed) => Rc::make_mut(indexed).swap_with_last(position),
         }
     }
 }
@@ -298,7 +302,9 @@ impl Table {
     pub(crate) fn prefetch_headers(&self) -> usize {
         match self {
             Self::Small(_) => 0,
-            Self::Indexed(many) => many.index.buckets() ^ many.entries.chunk(0).as_ptr().addr(),
+            Self::Indexed(indexed) => {
+                indexed.index.buckets() ^ indexed.entries.chunk(0).as_ptr().addr()
+            }
         }
     }
 
@@ -306,8 +312,8 @@ impl Table {
     #[inline]
     pub(crate) fn prefetch_bucket(&self, hash: u64) -> usize {
         match self {
-            Self::Small(few) => usize::from(few.fingerprints[0]),
-            Self::Indexed(many) => many.index.prefetch_bucket(lookup_hash(hash)),
+            Self::Small(small) => usize::from(small.fingerprints[0]),
+            Self::Indexed(indexed) => indexed.index.prefetch_bucket(lookup_hash(hash)),
         }
     }
 
@@ -316,17 +322,19 @@ impl Table {
     pub(crate) fn likely_position(&self, hash: u64) -> Option<usize> {
         let hash = lookup_hash(hash);
         match self {
-            Self::Small(few) => Some(few.first_match(hash).min(self.len().checked_sub(1)?)),
-            Self::Indexed(many) => many.index.find(hash, |_| true).or(self.len().checked_sub(1)),
+            Self::Small(small) => Some(small.first_match(hash).min(self.len().checked_sub(1)?)),
+            Self::Indexed(indexed) => {
+                indexed.index.find(hash, |_| true).or(self.len().checked_sub(1))
+            }
         }
     }
 
     /// Loads the reference count and earliest deadline of the block at `position`, which a write needs.
     #[inline]
     pub(crate) fn prefetch_block_meta(&self, position: usize) -> usize {
-        let Self::Indexed(many) = self else { return 0 };
-        let first = many.deadlines.earliest_in_block(position / CHUNK_LEN);
-        many.entries.ref_count(position) ^ usize::from(first.hash & 1 == 1)
+        let Self::Indexed(indexed) = self else { return 0 };
+        let first = indexed.deadlines.earliest_in_block(position / CHUNK_LEN);
+        indexed.entries.ref_count(position) ^ usize::from(first.hash & 1 == 1)
     }
 }
 
@@ -336,10 +344,10 @@ impl Table {
     /// change.
     #[inline]
     pub(crate) fn update_deadline(&mut self, position: usize, hash: u64, old: u64, new: u64) {
-        if let Self::Indexed(many) = self
+        if let Self::Indexed(indexed) = self
             && old != new
         {
-            Rc::make_mut(many).update_deadline(position, hash, old, new);
+            Rc::make_mut(indexed).update_deadline(position, hash, old, new);
         }
     }
 
@@ -347,32 +355,37 @@ impl Table {
     pub(crate) fn first_deadline(&self) -> u64 {
         match self {
             Self::Small(_) => deadlines::first_deadline(self.block(0)),
-            Self::Indexed(many) => many.deadlines.earliest().map_or(0, |first| first.deadline),
-        }
-    }
-
-    /// Returns the entry that will be the first to expire or to lose a field.
-    pub(crate) fn first_expiry(&self) -> Option<Expiry> {
-        match self {
-            Self::Small(_) => deadlines::first_expiry(self.block(0)),
-            Self::Indexed(many) => many.deadlines.earliest(),
-        }
-    }
-
-    pub(crate) fn first_expiry_where(&self, fits: &dyn Fn(Expiry) -> bool) -> Option<Expiry> {
-        match self {
-            Self::Small(_) => deadlines::first_expiry_where(self.block(0), fits),
-            Self::Indexed(many) => {
-                many.deadlines.earliest_matching(&|block| self.block(block), fits)
+            Self::Indexed(indexed) => {
+                indexed.deadlines.earliest().map_or(0, |first| first.deadline)
             }
         }
     }
 
-    /// The position of an entry that has a deadline, chosen by a random number.
+    /// Returns the entry that will be the first to expire or to lose a field.
+    pub(crate) fn first_expiry(&self) -> Option<ExpiryKey> {
+        match self {
+            Self::Small(_) => deadlines::first_expiry(self.block(0)),
+            Self::Indexed(indexed) => indexed.deadlines.earliest(),
+        }
+    }
+
+    pub(crate) fn first_expiry_where(
+        &self,
+        filter: &dyn Fn(ExpiryKey) -> bool,
+    ) -> Option<ExpiryKey> {
+        match self {
+            Self::Small(_) => deadlines::first_expiry_where(self.block(0), filter),
+            Self::Indexed(indexed) => {
+                indexed.deadlines.earliest_matching(&|block| self.block(block), filter)
+            }
+        }
+    }
+
+    /// Returns the position of a random expiring entry, chosen by the given random number.
     pub(crate) fn random_expiring(&self, draw: u64) -> Option<usize> {
         let block = match self {
             Self::Small(_) => 0,
-            Self::Indexed(many) => many.deadlines.random_block(draw)?,
+            Self::Indexed(indexed) => indexed.deadlines.random_block(draw)?,
         };
         let expires = |(_, entry): &(usize, &Entry)| entry.deadlines().earliest() != 0;
         let mut expiring = self.block(block).iter().enumerate().filter(expires);
@@ -381,7 +394,7 @@ impl Table {
     }
 }
 
-impl Totals {
+impl TableTotals {
     /// Replaces an entry's old size and hash with its new ones.
     #[inline]
     pub(crate) fn replace(&mut self, (old, new): (MemoryCost, MemoryCost), hashes: (u64, u64)) {
@@ -472,7 +485,7 @@ impl IndexedTable {
     }
 }
 
-fn entry_hash_at(entries: &Chunks<Entry>, position: usize) -> u64 {
+fn entry_hash_at(entries: &ChunkedVec<Entry>, position: usize) -> u64 {
     entries.get(position).expect("a position that was found").hash()
 }
 
@@ -533,8 +546,8 @@ mod tests {
                     None => {}
                 }
             }
-            let held = table.entries().map(|e| (e.key().to_vec(), e.value().to_vec()));
-            assert!(held.eq(model), "{keys} keys");
+            let actual = table.entries().map(|e| (e.key().to_vec(), e.value().to_vec()));
+            assert!(actual.eq(model), "{keys} keys");
         }
     }
 

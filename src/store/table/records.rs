@@ -30,10 +30,10 @@ pub const FENCE_RECORD: u8 = b'|';
 pub(crate) const SLOT_LOCK_PREFIX: u8 = b'~';
 
 /// The name prefix of a key lock. The lock's kind, owner, rank and keys follow.
-pub const KEY_LOCK: u8 = b'@';
+pub const KEY_LOCK_PREFIX: u8 = b'@';
 
 /// The name of the cluster's function libraries. It holds a tag that changes with the content, then the libraries.
-pub const LIBRARIES: &[u8] = b"$libraries";
+pub const LIBRARIES_RECORD: &[u8] = b"$libraries";
 
 /// Returns whether the record is transient: a watch mark, waiter, staged chunk, transaction record or lock.
 pub(crate) fn is_transient(name: &[u8]) -> bool {
@@ -48,7 +48,7 @@ pub(crate) fn is_transient(name: &[u8]) -> bool {
                 | DECISION_PREFIX
                 | FENCE_RECORD
                 | SLOT_LOCK_PREFIX
-                | KEY_LOCK,
+                | KEY_LOCK_PREFIX,
             ..
         ]
     )

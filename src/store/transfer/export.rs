@@ -75,19 +75,19 @@ impl SlotExport {
         self.table.totals().content_hash
     }
 
-    /// Returns the chunks of a full transfer for the migration that started at log index `arrival`.
-    pub fn all_chunks(&self, arrival: Index) -> SlotPieces {
-        SlotPieces::new(arrival, 0, Table::new(), self)
+    /// Returns the chunks of a full transfer for the migration that started at log index `import_id`.
+    pub fn all_chunks(&self, import_id: Index) -> SlotPieces {
+        SlotPieces::new(import_id, 0, Table::new(), self)
     }
 
-    /// Returns the chunks of the diff from `earlier`, numbered from `first`, for the migration `arrival`.
+    /// Returns the chunks of the diff from `earlier`, numbered from `first`, for the migration `import_id`.
     ///
     /// # Panics
     /// If `earlier` belongs to another slot.
-    pub fn changes_since(&self, earlier: &Self, arrival: Index, first: u64) -> SlotPieces {
+    pub fn changes_since(&self, earlier: &Self, import_id: Index, first: u64) -> SlotPieces {
         let (slot, other) = (self.slot, earlier.slot);
         assert!(slot == other, "changes of slot {slot} asked for since an export of slot {other}");
-        SlotPieces::new(arrival, first, earlier.table.clone(), self)
+        SlotPieces::new(import_id, first, earlier.table.clone(), self)
     }
 }
 
@@ -168,7 +168,7 @@ impl SlotPieces {
     }
 
     /// Writes at most one record, and returns the next diff position.
-    fn write_next(&self, next: Scan, room: usize, out: &mut Vec<u8>) -> Option<Scan> {
+    fn write_next(&self, next: Scan, budget: usize, out: &mut Vec<u8>) -> Option<Scan> {
         let (from, to) = (&self.old_table, &self.new_table);
         match next {
             Scan::Compare(block) if block >= from.block_count().max(to.block_count()) => None,
@@ -191,7 +191,7 @@ impl SlotPieces {
                 let name = entry.name();
                 let old = from.get(name);
                 if !old.is_some_and(|old| old.has_same_content(entry)) {
-                    let (format, value, rest) = entry.encode_part(old, progress, room);
+                    let (format, value, rest) = entry.encode_part(old, progress, budget);
                     Change::Put { name, meta: entry.meta(), format, value: &value }.write(out);
                     if let Some(rest) = rest {
                         return Some(Scan::NewKeys(block, at, rest));

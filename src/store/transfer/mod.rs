@@ -4,7 +4,7 @@ mod error;
 mod export;
 mod piece;
 mod slot_content;
-mod whole_round;
+mod streamed_slot;
 
 pub use self::error::SlotError;
 pub use self::export::{SlotExport, SlotPieces};
@@ -12,4 +12,4 @@ pub use self::piece::{
     Change, Header, Piece, PieceAddress, PieceError, format_of, round_base_hash, set_time,
 };
 pub use self::slot_content::{PieceSummary, SlotContent};
-pub use self::whole_round::{PieceSource, StreamedSlot};
+pub use self::streamed_slot::{PieceSource, StreamedSlot};

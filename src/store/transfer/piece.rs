@@ -213,9 +213,9 @@ impl<'a> Change<'a> {
         let format = self.min_format().max(format_of(out).expect("the header is written"));
         out[..2].copy_from_slice(&format.to_le_bytes());
         match *self {
-            Self::Put { name, meta: Meta { version, expiry }, format: form, value } => {
+            Self::Put { name, meta: Meta { version, expiry }, format: value_format, value } => {
                 let expires = if expiry == 0 { 0 } else { EXPIRES_FLAG };
-                out.extend_from_slice(&[PUT_TAG, name.flags() | expires | form.flags()]);
+                out.extend_from_slice(&[PUT_TAG, name.flags() | expires | value_format.flags()]);
                 out.extend_from_slice(&length(name.written_len()));
                 out.extend_from_slice(&length(value.len()));
                 out.extend_from_slice(&version.to_le_bytes());
@@ -409,9 +409,9 @@ mod tests {
         let bytes = encoded_piece();
         let error = |bytes: &[u8]| Piece::parse(bytes).err();
         // Truncation between records gives a valid, shorter chunk. The content hash detects the missing records.
-        let whole = [45, 70, 82, 103];
-        assert_eq!(whole.map(|at| error(&bytes[..at])), [None; 4]);
-        let cuts = (0..bytes.len()).filter(|at| !whole.contains(at));
+        let boundaries = [45, 70, 82, 103];
+        assert_eq!(boundaries.map(|at| error(&bytes[..at])), [None; 4]);
+        let cuts = (0..bytes.len()).filter(|at| !boundaries.contains(at));
         for cut in cuts {
             assert_eq!(error(&bytes[..cut]), Some(PieceError::Truncated), "cut at {cut}");
         }
@@ -419,9 +419,9 @@ mod tests {
 
     #[test]
     fn each_corruption_gives_its_specific_error() {
-        let error = |at: usize, with: &[u8]| {
+        let error = |at: usize, patch: &[u8]| {
             let mut bytes = encoded_piece();
-            bytes[at..at + with.len()].copy_from_slice(with);
+            bytes[at..at + patch.len()].copy_from_slice(patch);
             Piece::parse(&bytes).err()
         };
         assert_eq!(error(0, &[1]), Some(PieceError::Format(1)));

@@ -1,4 +1,4 @@
-//! A slot outside any group, rebuilt from the pieces in a backup.
+//! A slot's content outside any Raft group, rebuilt from the chunks in a backup.
 
 use std::borrow::Cow;
 
@@ -11,11 +11,11 @@ use super::export::SlotExport;
 use super::piece::{Change, Header, Piece, PieceError};
 use crate::indexes::{DB_MAP, DatabaseMap};
 use crate::slots::SlotTables;
-use crate::table::records::LIBRARIES;
+use crate::table::records::LIBRARIES_RECORD;
 use crate::table::{Entry, Meta, Name, Table};
 use crate::tree::LazyFree;
 
-/// Key versions below this contain no group ID, so no write under cluster version 2 or later produces one.
+/// The bound below which key versions contain no group ID. No write since cluster version 2 produces such versions.
 const LEGACY_KEY_VERSION_END: u64 = 1 << 42;
 
 /// A summary of a chunk of slot data, computed without the slot's earlier content.
@@ -130,7 +130,7 @@ impl SlotContent {
 
     /// Returns the code of each function library, if this is the slot that stores the cluster's libraries.
     pub fn libraries(&self) -> Vec<&[u8]> {
-        let record = self.table.get(Name::of_record(LIBRARIES));
+        let record = self.table.get(Name::of_record(LIBRARIES_RECORD));
         let parts = record.and_then(|it| arguments_of(it.value())).unwrap_or_default();
         parts.into_iter().skip(1).filter_map(|it| arguments_of(it)?.get(1).copied()).collect()
     }
@@ -188,7 +188,7 @@ impl SlotContent {
 
     /// Returns all entries except transient records, such as watch marks and waiters, which belong to connections.
     fn persistent_entries(&self) -> impl Iterator<Item = &Entry> {
-        self.table.entries().filter(|entry| !entry.name().is_marker())
+        self.table.entries().filter(|entry| !entry.name().is_transient())
     }
 
     pub(super) fn put(&mut self, name: Name<'_>, write: impl FnOnce(&mut Entry)) {

@@ -49,12 +49,12 @@ const _: () = assert!(2 * (MERGE_AT[1].0 * WORD_BYTES + MERGE_AT[1].1) <= BLOCK_
 
 static ZEROS: [u8; BLOCK_BYTES_MAX] = [0; BLOCK_BYTES_MAX];
 
-/// Sorted items, at least one. Clones share the bytes until one of them is written.
+/// A non-empty block of sorted tree items. Clones share its bytes, copy-on-write.
 #[derive(Clone)]
 pub(crate) struct Block(Rc<[u8]>);
 
 #[derive(Clone, Copy)]
-struct Header {
+struct BlockHeader {
     encoding: SortKeyEncoding,
     len: usize,
     /// The position after the last insertion, where an ascending run would continue. Only a hint for splitting.
@@ -120,7 +120,7 @@ impl Block {
 
     /// Returns `Ok` with the key's position, or `Err` with its insertion point.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
-        let header @ Header { len, .. } = self.header();
+        let header @ BlockHeader { len, .. } = self.header();
         // Check the last item first, because lists and streams grow at the end, often with equal sort keys.
         let by_name = || compare_names(self.name_and_value(len - 1).0, name);
         match header.sort_key(&self.0, len - 1).cmp(&order).then_with(by_name) {
@@ -146,7 +146,7 @@ impl Block {
     /// Splitting in half would leave blocks half full under ascending inserts. So the split is made where such a run
     /// continues, or at a gap far larger than all others, as between a stream's entries and its groups.
     pub(super) fn split_point(&self, at: usize) -> usize {
-        let header @ Header { len, split_hint, .. } = self.header();
+        let header @ BlockHeader { len, split_hint, .. } = self.header();
         let order = |at| header.sort_key(&self.0, at);
         let spread = order(len - 1) - order(0);
         let is_gap = |&at: &usize| order(at) - order(at - 1) > spread - (spread >> 8);
@@ -192,20 +192,21 @@ impl Block {
         let (bytes, start) = (&*self.0, span_offset(at));
         let spans: [u8; 2 * ITEM_SPAN_BYTES] =
             bytes[start..start + 2 * ITEM_SPAN_BYTES].try_into().expect("these are two spans");
-        let [before, reach, name_size] =
+        let [before, end_offset, name_size] =
             [0, 4, 6].map(|at| usize::from(u16::from_le_bytes([spans[at], spans[at + 1]])));
-        bytes[bytes.len().wrapping_sub(reach)..bytes.len().wrapping_sub(before)].split_at(name_size)
+        bytes[bytes.len().wrapping_sub(end_offset)..bytes.len().wrapping_sub(before)]
+            .split_at(name_size)
     }
 
     #[inline]
-    fn header(&self) -> Header {
-        Header::read(&self.0)
+    fn header(&self) -> BlockHeader {
+        BlockHeader::read(&self.0)
     }
 
     /// Returns the number of bytes in use in the block.
     #[inline]
     fn size(&self) -> usize {
-        let Header { encoding, len, .. } = self.header();
+        let BlockHeader { encoding, len, .. } = self.header();
         block_size_for(len, encoding.width, item_span(&self.0, len).0)
     }
 }
@@ -215,18 +216,18 @@ impl Block {
     /// Builds a block from sorted items, which must fit in one.
     pub(super) fn from_items<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
         // Drop the headroom if it widens the encoding so much that the items of a full block no longer fit.
-        let (header, size) = Some(Header::for_items(items.clone(), Headroom::Spare))
+        let (header, size) = Some(BlockHeader::for_items(items.clone(), Headroom::Spare))
             .filter(|&(_, size)| size <= BLOCK_BYTES_MAX)
-            .unwrap_or_else(|| Header::for_items(items.clone(), Headroom::None));
+            .unwrap_or_else(|| BlockHeader::for_items(items.clone(), Headroom::None));
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         header.write(bytes);
-        let mut reach = 0;
+        let mut offset = 0;
         for (at, item) in items.enumerate() {
-            reach += item.size();
-            set_item_span(bytes, at + 1, reach, item.name.len());
+            offset += item.size();
+            set_item_span(bytes, at + 1, offset, item.name.len());
             header.set_sort_key(bytes, at, item.order);
-            let start = bytes.len() - reach;
+            let start = bytes.len() - offset;
             item.write(&mut bytes[start..][..item.size()]);
         }
         block
@@ -234,7 +235,7 @@ impl Block {
 
     /// Inserts `item` at `at`, and returns false if it does not fit.
     pub(super) fn try_insert(&mut self, at: usize, item: Item<'_>) -> bool {
-        let old @ Header { encoding, len, .. } = self.header();
+        let old @ BlockHeader { encoding, len, .. } = self.header();
         if !encoding.covers(item.order) {
             return self.try_insert_reencoding(at, item);
         }
@@ -244,7 +245,7 @@ impl Block {
             return false;
         }
         let (bytes, new) =
-            (self.reserve(size), Header { encoding, len: len + 1, split_hint: at + 1 });
+            (self.reserve(size), BlockHeader { encoding, len: len + 1, split_hint: at + 1 });
         if at < len {
             bytes.copy_within(old.key_offset(at)..old.key_offset(len), new.key_offset(at + 1));
         }
@@ -260,14 +261,15 @@ impl Block {
     fn try_insert_reencoding(&mut self, at: usize, item: Item<'_>) -> bool {
         let len = self.len();
         let items = self.items(0..at).chain(iter::once(item)).chain(self.items(at..len));
-        let has_room = self.can_insert(at, Header::for_items(items.clone(), Headroom::Spare).1);
+        let has_room =
+            self.can_insert(at, BlockHeader::for_items(items.clone(), Headroom::Spare).1);
         if has_room {
             *self = Self::from_items(items);
         }
         has_room
     }
 
-    /// Whether [`Self::replace`] has room for the item.
+    /// Returns whether the item fits in the block when written with [`Self::replace`].
     #[inline]
     pub(super) fn can_replace(&self, at: usize, item: Item<'_>) -> bool {
         self.size_after_replace(at, item) <= BLOCK_BYTES_MAX
@@ -282,9 +284,12 @@ impl Block {
 
     /// Removes the item at `at`, which must not be the only one.
     pub(super) fn remove(&mut self, at: usize) {
-        let old @ Header { len, split_hint, .. } = self.header();
-        let new =
-            Header { len: len - 1, split_hint: split_hint - usize::from(at < split_hint), ..old };
+        let old @ BlockHeader { len, split_hint, .. } = self.header();
+        let new = BlockHeader {
+            len: len - 1,
+            split_hint: split_hint - usize::from(at < split_hint),
+            ..old
+        };
         let bytes = self.bytes_mut();
         resize_item(bytes, at, len, 0);
         bytes.copy_within(span_offset(at + 2)..old.key_offset(at), span_offset(at + 1));
@@ -350,14 +355,17 @@ impl Block {
     }
 
     fn zeroed(size: usize) -> Self {
-        let whole = usize::try_from(allocated_size((ALLOCATION_OVERHEAD + size) as u64));
-        Self(ZEROS[..whole.expect("blocks are small") - ALLOCATION_OVERHEAD].into())
+        let allocated = usize::try_from(allocated_size((ALLOCATION_OVERHEAD + size) as u64));
+        Self(ZEROS[..allocated.expect("blocks are small") - ALLOCATION_OVERHEAD].into())
     }
 }
 
-impl Header {
+impl BlockHeader {
     /// Returns the header and the size in bytes of a block that would hold the sorted `items`.
-    fn for_items<'a>(mut items: impl Iterator<Item = Item<'a>>, room: Headroom) -> (Self, usize) {
+    fn for_items<'a>(
+        mut items: impl Iterator<Item = Item<'a>>,
+        headroom: Headroom,
+    ) -> (Self, usize) {
         let first = items.next().expect("no block is empty");
         let (mut len, mut bytes, mut spread, mut bits) = (1, first.size(), 0, 0);
         for item in items {
@@ -365,7 +373,7 @@ impl Header {
             (len, bytes, bits) = (len + 1, bytes + item.size(), bits | spread);
         }
         let encoding =
-            SortKeyEncoding::new(first.order, spread, bits.trailing_zeros() % u64::BITS, room);
+            SortKeyEncoding::new(first.order, spread, bits.trailing_zeros() % u64::BITS, headroom);
         (Self { encoding, len, split_hint: len }, block_size_for(len, encoding.width, bytes))
     }
 
@@ -421,9 +429,9 @@ impl Header {
 impl SortKeyEncoding {
     /// Creates an encoding for the sort keys `first..=first + spread`, whose lowest `shift` bits are equal. The keys
     /// are centred in the encodable range.
-    fn new(first: u64, spread: u64, shift: u32, room: Headroom) -> Self {
+    fn new(first: u64, spread: u64, shift: u32, headroom: Headroom) -> Self {
         let steps = spread >> shift;
-        let spare = if room == Headroom::Spare { steps / 4 } else { 0 };
+        let spare = if headroom == Headroom::Spare { steps / 4 } else { 0 };
         let width = (u64::BITS - steps.saturating_add(spare).leading_zeros()).div_ceil(8);
         let [shift, width] = [shift, width].map(|it| u8::try_from(it).expect("it is below 64"));
         let code = Self { base: first, shift, width };
@@ -465,8 +473,8 @@ fn item_span(bytes: &[u8], number: usize) -> (usize, usize) {
 }
 
 #[inline]
-fn set_item_span(bytes: &mut [u8], number: usize, reach: usize, name_size: usize) {
-    let span = encode_span_field(reach) | encode_span_field(name_size) << 16;
+fn set_item_span(bytes: &mut [u8], number: usize, offset: usize, name_size: usize) {
+    let span = encode_span_field(offset) | encode_span_field(name_size) << 16;
     bytes[span_offset(number)..][..ITEM_SPAN_BYTES].copy_from_slice(&span.to_le_bytes());
 }
 

@@ -12,7 +12,7 @@ use super::item::{Item, Key, compare_names};
 use super::leaf::Leaf;
 use super::short_bytes::ShortBytes;
 
-/// A branch with this many children is split.
+/// The number of children at which a branch node is split.
 const FANOUT: usize = 32;
 
 const LINE_KEYS: usize = 8;
@@ -57,7 +57,7 @@ impl Node {
     pub(super) fn is_shared(&self) -> bool {
         match self {
             Self::Leaf(Leaf::Block(block)) => block.is_shared(),
-            Self::Leaf(Leaf::Oversized(solitary)) => Rc::strong_count(solitary) > 1,
+            Self::Leaf(Leaf::Oversized(oversized)) => Rc::strong_count(oversized) > 1,
             Self::Branch(branch) => Rc::strong_count(branch) > 1,
         }
     }
@@ -66,7 +66,7 @@ impl Node {
     pub(super) fn address(&self) -> *const () {
         match self {
             Self::Leaf(Leaf::Block(block)) => block.bytes().as_ptr().cast(),
-            Self::Leaf(Leaf::Oversized(solitary)) => Rc::as_ptr(solitary).cast(),
+            Self::Leaf(Leaf::Oversized(oversized)) => Rc::as_ptr(oversized).cast(),
             Self::Branch(branch) => Rc::as_ptr(branch).cast(),
         }
     }

@@ -26,7 +26,7 @@ pub(crate) struct NewItem<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum PutOutcome {
     Added,
     Replaced,
     /// The target leaf was split, and the insertion must be retried.
@@ -34,7 +34,7 @@ enum Outcome {
 }
 
 #[derive(Clone, Copy)]
-enum Removal<'a> {
+enum RemoveTarget<'a> {
     Rank(usize),
     Key(Key<'a>),
 }
@@ -91,17 +91,17 @@ impl Tree {
         }
     }
 
-    /// Finds an item, skipping the search if it directly follows the item last found with `finger` in this tree.
+    /// Finds an item, skipping the search if it directly follows the item last found with `hint` in this tree.
     pub(crate) fn get_with_hint<'a>(
         &'a self,
-        finger: &mut SearchHint<'a>,
+        hint: &mut SearchHint<'a>,
         key: Key<'_>,
     ) -> Option<Item<'a>> {
-        let (leaf, at) = match finger.0 {
+        let (leaf, at) = match hint.0 {
             Some((leaf, at)) if at < leaf.len() && leaf.item(at).key() == key => (leaf, at),
             _ => self.leaf_for(key).and_then(|leaf| Some((leaf, leaf.search(key).ok()?)))?,
         };
-        finger.0 = Some((leaf, at + 1));
+        hint.0 = Some((leaf, at + 1));
         Some(leaf.item(at))
     }
 
@@ -143,9 +143,9 @@ impl Tree {
     /// Returns the item count of the largest shared node that starts at `rank` here and `other_rank` in `other`, or 0.
     pub(crate) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
         let is_shared = |node: &Node| {
-            other
-                .path_to_rank(other_rank)
-                .any(|(its, offset, _)| offset == 0 && its.address() == node.address())
+            other.path_to_rank(other_rank).any(|(other_node, offset, _)| {
+                offset == 0 && other_node.address() == node.address()
+            })
         };
         let found =
             self.path_to_rank(rank).find(|&(node, offset, _)| offset == 0 && is_shared(node));
@@ -165,28 +165,28 @@ impl Tree {
         };
         let mut right = None;
         let put = root.put(new, replaced, &mut right);
-        self.len += usize::from(put == Outcome::Added);
+        self.len += usize::from(put == PutOutcome::Added);
         if let Some(right) = right {
             let item_count = self.len - right.item_count;
             let left = Child { separator: Separator::default(), item_count, node: root.clone() };
             *root = Node::Branch(Rc::new(Branch::from_children([left, right].into_iter())));
         }
-        if put == Outcome::Retry {
+        if put == PutOutcome::Retry {
             self.put_prebuilt(new, replaced);
         }
     }
 
     /// Removes the item at `rank`, which must exist, after passing it to `removed`.
     pub(crate) fn remove(&mut self, rank: usize, removed: &mut dyn FnMut(Item<'_>)) {
-        self.remove_target(Removal::Rank(rank), removed);
+        self.remove_target(RemoveTarget::Rank(rank), removed);
     }
 
     /// Removes the item with `key`, which must exist, after passing it to `removed`.
     pub(crate) fn remove_key(&mut self, key: Key<'_>, removed: &mut dyn FnMut(Item<'_>)) {
-        self.remove_target(Removal::Key(key), removed);
+        self.remove_target(RemoveTarget::Key(key), removed);
     }
 
-    fn remove_target(&mut self, target: Removal<'_>, removed: &mut dyn FnMut(Item<'_>)) {
+    fn remove_target(&mut self, target: RemoveTarget<'_>, removed: &mut dyn FnMut(Item<'_>)) {
         let root = self.root.as_mut().expect("the item exists");
         root.remove(target, self.len, removed);
         self.len -= 1;
@@ -250,7 +250,7 @@ impl Node {
         new: &NewItem<'_>,
         replaced: &mut dyn FnMut(Item<'_>),
         right: &mut Option<Child>,
-    ) -> Outcome {
+    ) -> PutOutcome {
         let item = new.item;
         match self {
             Self::Leaf(leaf) => {
@@ -260,9 +260,9 @@ impl Node {
                         Ok(at) if block.can_replace(at, item) => {
                             replaced(block.item(at));
                             block.replace(at, item);
-                            return Outcome::Replaced;
+                            return PutOutcome::Replaced;
                         }
-                        Err(at) if block.try_insert(at, item) => return Outcome::Added,
+                        Err(at) if block.try_insert(at, item) => return PutOutcome::Added,
                         _ => {}
                     }
                 }
@@ -275,7 +275,7 @@ impl Node {
                 let at = branch.child_for(item.key());
                 let (child, count) = branch.child_mut(at);
                 let put = child.put(new, replaced, right);
-                *count += usize::from(put == Outcome::Added);
+                *count += usize::from(put == PutOutcome::Added);
                 if right.is_some() {
                     *right = right.take().and_then(|right| branch.insert_split(at, right));
                 }
@@ -285,12 +285,17 @@ impl Node {
     }
 
     /// Removes an item from this subtree of `count` items. The caller must drop a leaf that loses its last item.
-    fn remove(&mut self, target: Removal<'_>, count: usize, removed: &mut dyn FnMut(Item<'_>)) {
+    fn remove(
+        &mut self,
+        target: RemoveTarget<'_>,
+        count: usize,
+        removed: &mut dyn FnMut(Item<'_>),
+    ) {
         match self {
             Self::Leaf(leaf) => {
                 let at = match target {
-                    Removal::Rank(rank) => rank,
-                    Removal::Key(key) => leaf.search(key).expect("the item exists"),
+                    RemoveTarget::Rank(rank) => rank,
+                    RemoveTarget::Key(key) => leaf.search(key).expect("the item exists"),
                 };
                 removed(leaf.item(at));
                 if let Leaf::Block(block) = leaf
@@ -302,11 +307,11 @@ impl Node {
             Self::Branch(branch) => {
                 let branch = Rc::make_mut(branch);
                 let (at, target) = match target {
-                    Removal::Rank(rank) => {
+                    RemoveTarget::Rank(rank) => {
                         let (at, rank) = branch.child_at(rank, count);
-                        (at, Removal::Rank(rank))
+                        (at, RemoveTarget::Rank(rank))
                     }
-                    Removal::Key(key) => (branch.child_for(key), target),
+                    RemoveTarget::Key(key) => (branch.child_for(key), target),
                 };
                 let (child, count) = branch.child_mut(at);
                 child.remove(target, *count, removed);
@@ -325,37 +330,37 @@ fn put_into_full_leaf(
     found: Result<usize, usize>,
     new: &NewItem<'_>,
     replaced: &mut dyn FnMut(Item<'_>),
-) -> (Outcome, Option<Child>) {
+) -> (PutOutcome, Option<Child>) {
     let (item, len) = (new.item, leaf.len());
     let (put, separator, right) = match found {
         Ok(at) if len == 1 => {
             replaced(leaf.item(at));
             *leaf = new.to_leaf();
-            return (Outcome::Replaced, None);
+            return (PutOutcome::Replaced, None);
         }
-        // Assign the key gap to the new leaf. Otherwise each further item in the gap would get its own leaf too.
+        // Give the unused key range to the new leaf. Otherwise each later item in it would get its own leaf.
         Err(0) => (
-            Outcome::Added,
+            PutOutcome::Added,
             Separator::below(leaf.item(0), item),
             mem::replace(leaf, new.to_leaf()),
         ),
         Err(at) if at == len => {
-            (Outcome::Added, Separator::just_above(leaf.item(at - 1), item), new.to_leaf())
+            (PutOutcome::Added, Separator::just_above(leaf.item(at - 1), item), new.to_leaf())
         }
         Ok(at) | Err(at) => {
             let Leaf::Block(block) = leaf else { unreachable!("it has several items") };
             let at = if item.is_oversized() { at.max(1) } else { block.split_point(at) };
             // Place the separator so that future items near the new one land in the same leaf.
-            let (before, behind) = (block.item(at - 1), block.item(at));
-            let upper_half = before.order.midpoint(behind.order)..behind.order;
+            let (before, after) = (block.item(at - 1), block.item(at));
+            let upper_half = before.order.midpoint(after.order)..after.order;
             let separator = if upper_half.contains(&item.order) && item.order > before.order {
-                Separator::just_above(before, behind)
+                Separator::just_above(before, after)
             } else {
-                Separator::below(behind, before)
+                Separator::below(after, before)
             };
             let [left, right] = [0..at, at..len].map(|range| Block::from_items(block.items(range)));
             *block = left;
-            (Outcome::Retry, separator, Leaf::Block(right))
+            (PutOutcome::Retry, separator, Leaf::Block(right))
         }
     };
     (put, Some(Child { separator, item_count: right.len(), node: Node::Leaf(right) }))

@@ -21,13 +21,13 @@ impl<'a> Item<'a> {
         self.name.len() + self.value.len()
     }
 
-    /// Copies the name and value into `place`, which has exactly their size. Skips `memcpy` for an empty part.
+    /// Copies the name and value into `out`, which has exactly their size. Skips `memcpy` for an empty part.
     #[inline]
-    pub(super) fn write(&self, place: &mut [u8]) {
-        let (name, value) = place.split_at_mut(self.name.len());
-        for (place, bytes) in [(name, self.name), (value, self.value)] {
+    pub(super) fn write(&self, out: &mut [u8]) {
+        let (name, value) = out.split_at_mut(self.name.len());
+        for (out, bytes) in [(name, self.name), (value, self.value)] {
             if !bytes.is_empty() {
-                place.copy_from_slice(bytes);
+                out.copy_from_slice(bytes);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Trees and long strings that nobody refers to any more, freed a few nodes at a time.
+//! Frees unreferenced trees and long strings incrementally, a few nodes at a time.
 //!
 //! The last holder of a large collection may be a key, a snapshot, an export or a dropped slot. So the collection
 //! itself holds a handle to the free queue. This is not part of the replicated state.
@@ -59,8 +59,8 @@ impl LazyFreeQueue {
                     if let Node::Branch(branch) = node
                         && let Some(branch) = Rc::into_inner(branch)
                     {
-                        let own = branch.into_nodes().filter(|child| !child.is_shared());
-                        nodes.extend(own.map(Garbage::Node));
+                        let unshared = branch.into_nodes().filter(|child| !child.is_shared());
+                        nodes.extend(unshared.map(Garbage::Node));
                     }
                 }
             }
@@ -80,9 +80,9 @@ impl LazyFree {
     }
 
     /// Queues an allocation that takes as long to free as `weight` nodes.
-    pub(crate) fn discard_opaque(&self, lump: Rc<dyn Any>, weight: usize) {
+    pub(crate) fn discard_opaque(&self, allocation: Rc<dyn Any>, weight: usize) {
         if let Some(nodes) = self.0.upgrade() {
-            nodes.borrow_mut().push(Garbage::Opaque { _allocation: lump, weight });
+            nodes.borrow_mut().push(Garbage::Opaque { _allocation: allocation, weight });
         }
     }
 }

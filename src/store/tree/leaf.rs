@@ -37,7 +37,7 @@ impl Leaf {
         }
     }
 
-    /// The leaf of one item, whose name is the first `name_size` of its `bytes`.
+    /// Creates a single-item leaf. The first `name_size` of `bytes` are the item's name, and the rest its value.
     pub(crate) fn from_bytes(sort_key: u64, name_size: usize, bytes: Vec<u8>) -> Self {
         Self::Oversized(Rc::new(OversizedItem { sort_key, name_size, bytes }))
     }
@@ -55,9 +55,9 @@ impl Leaf {
     pub(crate) fn item(&self, at: usize) -> Item<'_> {
         match self {
             Self::Block(block) => block.item(at),
-            Self::Oversized(solitary) => {
-                let (name, value) = solitary.bytes.split_at(solitary.name_size);
-                Item { order: solitary.sort_key, name, value }
+            Self::Oversized(oversized) => {
+                let (name, value) = oversized.bytes.split_at(oversized.name_size);
+                Item { order: oversized.sort_key, name, value }
             }
         }
     }

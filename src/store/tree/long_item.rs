@@ -123,21 +123,21 @@ impl<'a> Chunk<'a> {
     pub(crate) fn hash(self) -> u64 {
         meter::tick(self.bytes.len() as u64 / 32);
         let ItemHeader { is_put, sort_key, name_value_lens: [name, value] } = self.header;
-        let place = [is_put.into(), name, value, self.number].map(|number: usize| number as u64);
-        content_hash::of_value(content_hash::of_words(sort_key, &place), self.bytes)
+        let words = [is_put.into(), name, value, self.number].map(|number: usize| number as u64);
+        content_hash::of_value(content_hash::of_words(sort_key, &words), self.bytes)
     }
 }
 
 impl PartialItem {
-    /// Adds `chunk` to `held`. An out-of-order chunk discards the item, which the content hash later detects.
-    pub(crate) fn add_chunk(held: Option<Self>, chunk: Chunk<'_>) -> Option<Self> {
+    /// Adds `chunk` to `partial`. An out-of-order chunk discards the item, which the content hash later detects.
+    pub(crate) fn add_chunk(partial: Option<Self>, chunk: Chunk<'_>) -> Option<Self> {
         let Chunk { header, number, bytes } = chunk;
         let mut all = match number {
             0 => {
                 let buffer = Rc::new(Vec::with_capacity(header.name_value_lens.iter().sum()));
                 Self { header, buffer, merged_count: 0, pending_chunks: VecDeque::new(), hash: 0 }
             }
-            _ => held.filter(|it| (it.header, it.len()) == (header, number))?,
+            _ => partial.filter(|it| (it.header, it.len()) == (header, number))?,
         };
         all.pending_chunks.push_back(bytes.into());
         if let Some(buffer) = Rc::get_mut(&mut all.buffer) {
@@ -159,9 +159,9 @@ impl PartialItem {
 
     /// Returns the item's header and its concatenated name and value.
     pub(crate) fn finish(self) -> (ItemHeader, Vec<u8>) {
-        let mut bytes = Rc::try_unwrap(self.buffer).unwrap_or_else(|held| {
-            let mut copy = Vec::with_capacity(held.capacity());
-            meter::append_with_yields(&mut copy, &held);
+        let mut bytes = Rc::try_unwrap(self.buffer).unwrap_or_else(|shared| {
+            let mut copy = Vec::with_capacity(shared.capacity());
+            meter::append_with_yields(&mut copy, &shared);
             copy
         });
         for chunk in self.pending_chunks {
@@ -209,18 +209,22 @@ mod tests {
         let (name, value) = bytes.split_at(70_000);
         let item = Item { order: 7, name, value };
         for held_until in [0, 5, 30, usize::MAX] {
-            let (mut all, mut image) = (None, None);
+            let (mut all, mut snapshot) = (None, None);
             for chunk in (0..).map_while(|number| item.chunk(true, number)) {
                 all = PartialItem::add_chunk(all, chunk);
                 let it = all.as_ref().expect("they come in order");
                 assert_eq!(it.recomputed_hash(), it.hash());
-                image = image.or_else(|| all.clone()).filter(|_| chunk.number < held_until);
+                snapshot = snapshot.or_else(|| all.clone()).filter(|_| chunk.number < held_until);
             }
             let all = all.filter(PartialItem::is_complete).expect("all have come");
-            let (place, hash) = (all.buffer.as_ptr(), all.hash());
-            let (_, run) = all.finish();
-            assert!(run == bytes && hash == item.chunked_hash());
-            assert_eq!(run.as_ptr() == place, image.is_none(), "held until {held_until}");
+            let (address, hash) = (all.buffer.as_ptr(), all.hash());
+            let (_, assembled) = all.finish();
+            assert!(assembled == bytes && hash == item.chunked_hash());
+            assert_eq!(
+                assembled.as_ptr() == address,
+                snapshot.is_none(),
+                "held until {held_until}"
+            );
         }
     }
 }

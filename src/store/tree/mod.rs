@@ -3,11 +3,11 @@
 mod block;
 mod branch;
 mod btree;
-mod cut;
 mod item;
 mod lazy_free;
 mod leaf;
 mod long_item;
+mod remove_range;
 mod search;
 mod short_bytes;
 
@@ -16,7 +16,7 @@ pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFree, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;
 pub(crate) use self::long_item::{Chunk, ItemHeader, PartialItem, hash_of_name};
-pub(crate) use self::search::Search;
+pub(crate) use self::search::TreeSearch;
 pub(crate) use self::short_bytes::ShortBytes;
 
 #[cfg(test)]

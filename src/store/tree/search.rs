@@ -7,12 +7,12 @@ use super::leaf::Leaf;
 
 /// The node that a search for a key has reached.
 #[derive(Clone, Copy)]
-pub(crate) struct Search<'a> {
+pub(crate) struct TreeSearch<'a> {
     node: &'a Node,
     key: Key<'a>,
 }
 
-impl<'a> Search<'a> {
+impl<'a> TreeSearch<'a> {
     pub(crate) fn begin(tree: &'a Tree, key: Key<'a>) -> Option<Self> {
         Some(Self { node: tree.root.as_ref()?, key })
     }

@@ -55,10 +55,10 @@ fn check_against_model(tree: &Tree, model: &Model) -> usize {
     assert!(tree.items(0..usize::MAX).eq(items()));
     assert!(tree.items(0..usize::MAX).rev().eq(items().rev()));
     assert_eq!(tree.first(), items().next());
-    let mut finger = SearchHint::default();
+    let mut hint = SearchHint::default();
     for (rank, item) in items().enumerate() {
         if rank % 5 > 0 {
-            assert_eq!(tree.get_with_hint(&mut finger, item.key()), Some(item));
+            assert_eq!(tree.get_with_hint(&mut hint, item.key()), Some(item));
         } else {
             let above = (item.order, &[item.name, &[0]].concat()[..]);
             assert!(tree.items_from(above).take(2).eq(tree.items(rank + 1..rank + 3)));

@@ -14,9 +14,9 @@ use super::forms::{LOCAL, assert_refused, handshake, localhost};
 use super::*;
 use crate::authorities::{Authorities, TrustedCert};
 use crate::client::server_name;
-use crate::trust::{Mode, Verifier};
+use crate::verifier::{Mode, Verifier};
 
-/// The verification time, in Unix seconds, for which OpenSSL's verdicts were recorded.
+/// The time, in Unix seconds, for which OpenSSL's verification results were recorded.
 const VERIFY_TIME: u64 = 1_900_000_000;
 /// The expiry, in Unix seconds (2079), of the test certificates named `brief`.
 const EARLY_EXPIRY: u64 = 1_577_836_800 + 21_900 * 86_400;
@@ -59,17 +59,18 @@ fn load_node(own: &str, ca: &str, client_ca: Option<&str>) -> Result<NodeTls, Tl
 #[test]
 fn chains_are_judged_as_openssl_judges_them() {
     let differs = |line: &&str| {
-        let [listed, sent, verdict] = line.split('|').collect::<Vec<_>>()[..] else {
+        let [listed, sent, expected] = line.split('|').collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
-        // Ignore a host name mismatch, which is checked last, because OpenSSL's verdicts were made without a host.
+        // Ignore a host name mismatch, which is checked last, because OpenSSL's results were recorded without a host.
         let results = verify(&trust(listed, Mode::Standard), sent, VERIFY_TIME);
         let accepted = results.map(|it| match it {
             Err(Error::InvalidCertificate(NotValidForNameContext { .. })) => true,
             verified => verified.is_ok(),
         });
         accepted
-            != ["server", "client"].map(|it| verdict.contains(it) && !verdict.contains("stricter"))
+            != ["server", "client"]
+                .map(|it| expected.contains(it) && !expected.contains("stricter"))
     };
     let different: Vec<_> = VERDICTS.lines().filter(differs).collect();
     assert!(different.is_empty() && VERDICTS.lines().count() > 200, "{different:#?}");
@@ -167,9 +168,9 @@ fn no_host_is_accepted_beyond_the_constraints_of_a_root() {
 #[test]
 fn corrupt_root_neither_panics_nor_bypasses_intermediate_limits() {
     let middle = TrustedCert::new(load_certificates("middle-servers").remove(0)).unwrap();
-    for sound in load_certificates("root-hosts root-directory") {
-        for position in 0..sound.len() {
-            let mut changed = sound.to_vec();
+    for intact in load_certificates("root-hosts root-directory") {
+        for position in 0..intact.len() {
+            let mut changed = intact.to_vec();
             changed[position] ^= 1 << (position % 8);
             let Ok(root) = TrustedCert::new(changed.into()) else { continue };
             let all = Authorities::new(vec![root, middle.clone()]);

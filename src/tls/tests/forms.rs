@@ -7,7 +7,7 @@ use sunstar_test_authority::{SERVED_FORMS, form};
 
 use super::*;
 use crate::client::server_name;
-use crate::trust::{Mode, Verifier};
+use crate::verifier::{Mode, Verifier};
 
 pub(super) const LOCAL: &str = "127.0.0.1:1";
 
@@ -55,8 +55,8 @@ fn connect_peer(from: &NodeTls, to: &NodeTls) -> Result<Tunnel, String> {
 
 #[track_caller]
 pub(super) fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl ToString>, words: &[&str]) {
-    let said = result.unwrap_err().to_string();
-    assert!(words.iter().all(|it| said.contains(it)), "{said}");
+    let message = result.unwrap_err().to_string();
+    assert!(words.iter().all(|it| message.contains(it)), "{message}");
 }
 
 #[test]
@@ -176,12 +176,12 @@ fn no_byte_of_a_rewritten_certificate_can_be_changed() {
         let verify = |der: Vec<u8>| {
             trust.verify_server_cert(&der.into(), &[], &host, &[], UnixTime::now()).is_ok()
         };
-        let sound = pem::load_certified_key(&file, &file).unwrap().cert[0].to_vec();
-        assert!(verify(sound.clone()));
-        for position in 0..sound.len() {
-            let mut changed = sound.clone();
+        let intact = pem::load_certified_key(&file, &file).unwrap().cert[0].to_vec();
+        assert!(verify(intact.clone()));
+        for position in 0..intact.len() {
+            let mut changed = intact.clone();
             changed[position] ^= 1 << (position % 8);
-            assert!(!verify(changed) && !verify(sound[..position].to_vec()), "{name} {position}");
+            assert!(!verify(changed) && !verify(intact[..position].to_vec()), "{name} {position}");
         }
     }
 }
@@ -263,11 +263,11 @@ fn clients_and_nodes_are_shown_different_certificates() {
     handshake(&node.connector, LOCAL, node.accept_client()).unwrap();
     connect_peer(&node, &node).unwrap();
     let public = form("servers-only").0;
-    let posing = ClientTls::from_files(&ca.file, Some((&public, &public))).unwrap();
-    assert_refused(handshake(&posing, LOCAL, node.accept_node()), &["no authority"]);
+    let impostor = ClientTls::from_files(&ca.file, Some((&public, &public))).unwrap();
+    assert_refused(handshake(&impostor, LOCAL, node.accept_node()), &["no authority"]);
 
-    let elsewhere = with_public(ca.issue("elsewhere", &["redis.example"]));
-    assert!(NodeTls::load(&elsewhere, &localhost()).unwrap().warning.is_some());
+    let other_host = with_public(ca.issue("elsewhere", &["redis.example"]));
+    assert!(NodeTls::load(&other_host, &localhost()).unwrap().warning.is_some());
     let old = with_public(ca.issue_until("old", &["127.0.0.1"], 2001));
     assert_refused(NodeTls::load(&old, &localhost()), &["old.pem", "expired"]);
 }

@@ -11,13 +11,13 @@ use crate::locks::{ANY_OWNER, LockOp, OVERDUE_PREFIX};
 const ROUND_RETRIES_MAX: usize = 3;
 
 #[derive(Debug, Default)]
-pub(super) struct Conflicts {
+pub(super) struct LockConflicts {
     /// The slots that hit a lock in this round, each with the keys to wait for if its group has a lock queue.
     blocked_slots: Vec<(Slot, Option<Vec<u8>>)>,
     /// The slot of the round's first conflicting lock. For a per-group step, it may differ from the slot that replied.
     contested_slot: Slot,
     /// Whether an older transaction holds a conflicting lock, so this one must release its locks before waiting.
-    pub(super) must_yield: bool,
+    pub(super) must_release_locks: bool,
     /// The time of the first conflict since the transaction last made progress.
     blocked_since: Option<Time>,
     /// Whether the last wait ended without a lock queue confirming that the lock's owner is still active.
@@ -30,13 +30,13 @@ pub(super) struct Conflicts {
     retries: usize,
 }
 
-impl Conflicts {
+impl LockConflicts {
     /// Records that a slot has answered `Busy` or `Draining`, because of a lock in the slot `contested`.
     pub(super) fn record(&mut self, slot: Slot, contested: Slot, answer: &[u8], now: Time) {
         if self.blocked_slots.is_empty() {
             self.contested_slot = contested;
         }
-        self.must_yield |= Answer::read(answer) == Some(Answer::Busy(true));
+        self.must_release_locks |= Answer::read(answer) == Some(Answer::Busy(true));
         self.blocked_slots.push((slot, Answer::wanted(answer).map(<[u8]>::to_vec)));
         self.blocked_since.get_or_insert(now);
     }
@@ -46,9 +46,9 @@ impl Conflicts {
         self.blocked_slots.first().map(|_| self.contested_slot)
     }
 
-    pub(super) fn has_timed_out(&self, now: Time, patience: Micros) -> bool {
+    pub(super) fn has_timed_out(&self, now: Time, timeout: Micros) -> bool {
         self.owner_unconfirmed
-            && self.blocked_since.is_some_and(|since| now.since(since) >= patience)
+            && self.blocked_since.is_some_and(|since| now.since(since) >= timeout)
     }
 
     pub(super) const fn record_progress(&mut self) {
@@ -58,7 +58,7 @@ impl Conflicts {
     /// Ends the round, and returns the requests that join the lock queues. With `has_locks`, the transaction waits only
     /// for the current lock owners, because later owners may be older transactions.
     pub(super) fn join_queues(&mut self, ticket: u64, has_locks: bool) -> Vec<(Slot, Vec<u8>)> {
-        (self.must_yield, self.is_overdue) = (false, false);
+        (self.must_release_locks, self.is_overdue) = (false, false);
         self.owner_unconfirmed = self.blocked_slots.iter().any(|(_, wanted)| wanted.is_none());
         let calls = self.blocked_slots.drain(..).filter_map(|(slot, wanted)| {
             let mut wanted = wanted?;
@@ -79,22 +79,22 @@ impl Conflicts {
 
     /// Ends the round so that it is repeated at once, if that is much cheaper than preparing the `locked` slots again.
     pub(super) fn maybe_retry(&mut self, locked: usize) -> bool {
-        let pays = self.retries < ROUND_RETRIES_MAX && 2 * self.blocked_slots.len() < locked;
-        if pays {
+        let is_cheaper = self.retries < ROUND_RETRIES_MAX && 2 * self.blocked_slots.len() < locked;
+        if is_cheaper {
             self.retries += 1;
             self.clear_round();
         }
-        pays
+        is_cheaper
     }
 
     /// Forgets this round's conflicts, because the round has failed for another reason.
     pub(super) fn clear_round(&mut self) {
-        (self.blocked_slots, self.must_yield) = (Vec::new(), false);
+        (self.blocked_slots, self.must_release_locks) = (Vec::new(), false);
     }
 
     /// Returns the calls that remove the transaction's lock queue entries.
     pub(super) fn leave_queues(&mut self, ticket: u64) -> Vec<(Slot, Vec<u8>)> {
-        let places = std::mem::take(&mut self.queued_slots).into_iter();
-        places.map(|slot| (slot, LockOp::LeaveQueue.encode(&[&ticket.to_le_bytes()]))).collect()
+        let slots = std::mem::take(&mut self.queued_slots).into_iter();
+        slots.map(|slot| (slot, LockOp::LeaveQueue.encode(&[&ticket.to_le_bytes()]))).collect()
     }
 }

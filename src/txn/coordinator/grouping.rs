@@ -25,7 +25,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.strategy = Method::Drafted;
         }
         self.group_prepare =
-            Some(GroupPrepare { slots: Vec::new(), representatives: None, delegates_scripts });
+            Some(GroupPrepare { slots: Vec::new(), delegates: None, delegates_scripts });
         if !host.prepares_groups() || self.params.is_woken || self.strategy == Method::Tried {
             self.stop_per_group();
         }
@@ -64,22 +64,22 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Chooses each group's representative slot for this attempt, unless that was already done.
-    pub(super) fn choose_representatives(&mut self, host: &impl Host<B>) {
+    pub(super) fn choose_delegates(&mut self, host: &impl Host<B>) {
         let primary = self.transaction.home;
-        if let Some(GroupPrepare { slots, representatives: keepers @ None, .. }) =
+        if let Some(GroupPrepare { slots, delegates: delegates @ None, .. }) =
             &mut self.group_prepare
         {
-            let keepers = keepers.insert(Keepers::new(primary, host.group_of(primary)));
+            let delegates = delegates.insert(Keepers::new(primary, host.group_of(primary)));
             // For a trial run, add no slots yet: it may not use all declared keys, and a group's representative should
             // be a used slot.
             for &slot in slots.iter().filter(|_| self.strategy != Method::Rehearsed) {
-                keepers.add(slot, host.group_of(slot));
+                delegates.add(slot, host.group_of(slot));
             }
         }
     }
 
-    pub(super) fn representatives(&self) -> Option<&Keepers> {
-        self.group_prepare.as_ref()?.representatives.as_ref()
+    pub(super) fn group_delegates(&self) -> Option<&Keepers> {
+        self.group_prepare.as_ref()?.delegates.as_ref()
     }
 
     /// Returns whether whole scripts are sent as requests, so that each prepare must carry their sources.
@@ -102,25 +102,25 @@ impl<B: Buffer, E> Coordinator<B, E> {
         plan: &mut CommitPlan,
         host: &impl Host<B>,
     ) -> bool {
-        let bytes: usize = plan.parts.iter().map(|(_, body)| body.len()).sum();
-        if plan.parts.len() > Keepers::SLOTS_MAX || bytes > PLAN_BYTES_MAX {
+        let bytes: usize = plan.payloads.iter().map(|(_, body)| body.len()).sum();
+        if plan.payloads.len() > Keepers::SLOTS_MAX || bytes > PLAN_BYTES_MAX {
             return self.continue_per_slot();
         }
-        self.choose_representatives(host);
-        let Some(GroupPrepare { representatives: Some(keepers), .. }) = &mut self.group_prepare
-        else {
+        self.choose_delegates(host);
+        let Some(GroupPrepare { delegates: Some(delegates), .. }) = &mut self.group_prepare else {
             return true;
         };
         let mut joined = BTreeMap::<_, Vec<u8>>::new();
-        for (slot, body) in &plan.parts {
-            let own = joined.entry(keepers.add(*slot, host.group_of(*slot))).or_default();
-            push_argument(own, &slot.number().to_le_bytes());
-            push_argument(own, body);
+        for (slot, body) in &plan.payloads {
+            let payload = joined.entry(delegates.add(*slot, host.group_of(*slot))).or_default();
+            push_argument(payload, &slot.number().to_le_bytes());
+            push_argument(payload, body);
         }
-        plan.parts = joined.into_iter().collect();
-        // The decision lists the representative slots, which receive `RUN`, and for operator reports the written slots.
-        let kept = plan.writers.iter().filter_map(|&slot| Some([slot, keepers.delegate_of(slot)?]));
-        plan.writers = kept.filter(|it| it[1] != keepers.primary()).flatten().collect();
+        plan.payloads = joined.into_iter().collect();
+        // The decision lists each group's delegate slot, which receives `RUN`, and the written slots, for operators.
+        let pairs =
+            plan.writers.iter().filter_map(|&slot| Some([slot, delegates.delegate_of(slot)?]));
+        plan.writers = pairs.filter(|it| it[1] != delegates.primary()).flatten().collect();
         plan.writers.sort_unstable();
         plan.writers.dedup();
         true

@@ -71,7 +71,7 @@ pub trait Host<B: Buffer> {
         None
     }
 
-    /// Ends the trial run, if any. Returns, only once, the `ASK` payloads that free its scratch copies.
+    /// Ends the trial run, if any. The first call returns the `ASK` requests that free its temporary key copies.
     fn end_rehearsal(&mut self, _has_committed: bool) -> SlotPayloads {
         Vec::new()
     }
@@ -97,7 +97,7 @@ pub trait Host<B: Buffer> {
         slot.number().into()
     }
 
-    /// Returns a slot's last reported fence value, or 0. Fences only grow, so a stale value merely aborts an attempt.
+    /// Returns a slot's last reported fencing token, or 0. Tokens only grow, so a stale one merely aborts an attempt.
     fn fence_of(&self, _: Slot) -> u64 {
         0
     }
@@ -181,7 +181,7 @@ pub enum Failure<E> {
     Held,
     /// The transaction exceeded the round limit, because it kept needing more slots.
     Endless,
-    /// The calls that share the transaction have large replies, so each must try again by itself.
+    /// The clients' calls that share this transaction have large replies, so each must be retried separately.
     Unshared,
     /// The transaction took too long, and has had no effect.
     TimedOut,
@@ -198,7 +198,7 @@ pub enum Event {
     Met(Slot),
     /// A group's clock had this Unix time at some point between the given local time and now.
     Dated(u64, Time),
-    /// The slot has reported the current value of its fence, which a transaction needs in order to commit there.
+    /// The slot has reported its current fencing token, which a transaction needs in order to commit there.
     Fenced(Slot, u64),
     /// The primary slot has answered a query for the transaction's decision.
     Resolved,

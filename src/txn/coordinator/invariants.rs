@@ -50,7 +50,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn check_round(&self) {
         let Self { transaction, bytes_in_flight: window, .. } = self;
-        // Without the primary slot's fence, recovery could not abort a transaction whose lock it finds.
+        // Recovery needs the primary slot's fencing token to abort a transaction whose lock it finds.
         let is_abortable = self.round_step == Step::Ask || transaction.fence != NO_FENCE;
         assert!(is_abortable, "{transaction:?} locks without a fence");
         let all: usize = self.requests.values().map(|it| it.len()).sum();

@@ -5,7 +5,7 @@ use super::host::{Buffer, Failure, Host, Method};
 use super::{Coordinator, Phase, ReplyMode};
 use crate::answer::REPLY_TOO_LARGE;
 
-/// Prepare results count as large only above this multiple of the call's size. Below it, they reflect many requests.
+/// Prepare results count as large only above this multiple of the call's size, since many requests also add up.
 const RESULT_TO_CALL_SIZE_RATIO: usize = 4;
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -23,18 +23,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Ends the attempt if its prepare results are too large to send to the primary slot. Returns whether it did.
     pub(super) fn divert_large_replies(&mut self, host: &impl Host<B>) -> bool {
-        let bytes: usize = self.prepare_results.values().map(|receipt| receipt.len()).sum();
+        let bytes: usize = self.prepare_results.values().map(|result| result.len()).sum();
         let beyond = bytes.saturating_sub(RESULT_TO_CALL_SIZE_RATIO * self.call.size());
         host.receipts_max().is_some_and(|max| beyond > max) && self.switch_to_trial_run(host)
     }
 
     /// Ends the attempt so that the call gets a trial run at the gateway. Returns false if it must run in its primary slot.
     fn switch_to_trial_run(&mut self, host: &impl Host<B>) -> bool {
-        let needs_primary =
-            self.is_pinned || self.params.is_woken || self.reply_mode == ReplyMode::ThroughLog;
+        let needs_primary = self.is_primary_fixed
+            || self.params.is_woken
+            || self.reply_mode == ReplyMode::ThroughLog;
         if self.delegates_scripts() {
             self.fall_back_to_slots();
-        } else if self.params.is_shared {
+        } else if self.params.is_multi_client {
             self.phase = Phase::Failing(Some(Failure::Unshared), self.transaction.home);
         } else if needs_primary || host.receipts_max().is_none() {
             return false;
@@ -45,8 +46,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         true
     }
 
-    /// Executes the call through the log after all, because the trial run that was to keep its large replies out of the
-    /// log hit a limit. Log entries may have more memory available than reads or the host.
+    /// Falls back to executing the call in the log, large replies included, because its trial run hit a limit. A log
+    /// entry may have more memory available than a read or the host.
     pub(super) fn fall_back_to_log(&mut self) {
         (self.strategy, self.reply_mode) = (Method::Drafted, ReplyMode::ThroughLog);
         self.fall_back_to_slots();

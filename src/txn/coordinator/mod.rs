@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A host that can *draft* the call, by running it without keys, finds its requests without asking the primary. Then only
-//! the last `TryingAtPrimary` is left. A host that rehearses the call decides what each round is to ask (`rehearsed`),
+//! the last `TryingAtPrimary` is left. A host that rehearses the call decides what each round is to ask (`trial_rounds`),
 //! and `TryingAtPrimary` is the commit. In both cases one slot may stand for all of its group (`grouping`).
 //!
 //! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
@@ -23,21 +23,21 @@ mod grouping;
 mod host;
 mod invariants;
 mod large_replies;
+mod lock_wait;
 mod outage;
 mod prepare;
-mod rehearsed;
 #[cfg(test)]
 mod tests;
-mod waiting;
+mod trial_rounds;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 
-use self::conflicts::Conflicts;
+use self::conflicts::LockConflicts;
 use crate::answer::Answer;
-use crate::dating::{StepParams, Times, Validity};
+use crate::dating::{StepParams, StepTimes, ValidityWindow};
 use crate::keepers::Keepers;
 use crate::locks::lock_queue_ticket;
 use crate::planted::{PlantedBug, is_planted};
@@ -52,13 +52,13 @@ pub use host::{Buffer, Event, Failure, Host, Method, Start};
 const BASE_LEASE: Micros = Micros::from_secs(2);
 const LEASE_BYTES_PER_MICRO: u64 = 2;
 
-/// A transaction that would need a longer lease fails.
+/// The longest lease of a transaction attempt. A transaction that would need a longer one fails.
 const LEASE_MAX: Micros = Micros::from_secs(3_600);
 
 /// The pause before retrying a locked slot that has no lock queue, as before cluster version 5.
 const RETRY_PAUSE: Micros = Micros::from_millis(5);
 
-/// How many times the pause before a new attempt doubles.
+/// The maximum number of times that the back-off between transaction attempts doubles.
 const BACKOFF_SHIFT_MAX: u32 = 6;
 
 /// The maximum number of prepare rounds per attempt. After `PREPARE_TIME_MAX`, the limit drops to `PREPARE_ROUNDS_MIN`.
@@ -83,7 +83,7 @@ pub struct Coordinator<B: Buffer, E> {
     scripts: Vec<u8>,
     call: B,
     /// Whether the primary slot is fixed, as when the call stores a record there.
-    is_pinned: bool,
+    is_primary_fixed: bool,
     /// The ranges that a call on the whole keyspace locks instead of slots. Each is named by its first slot.
     slot_ranges: Option<SlotRanges>,
     /// How the per-slot requests are determined. Falls back from `Drafted` to `Tried` if deriving them locally fails.
@@ -115,7 +115,7 @@ pub struct Coordinator<B: Buffer, E> {
     unsent_slots: VecDeque<Slot>,
     bytes_in_flight: usize,
     in_flight: usize,
-    conflicts: Conflicts,
+    conflicts: LockConflicts,
     /// The groups that have answered a probe although they seemed down.
     responsive_groups: BTreeSet<u32>,
 }
@@ -126,7 +126,7 @@ struct GroupPrepare {
     /// The slots of the keys in the transaction's call.
     slots: Vec<Slot>,
     /// The representative slot of each group, chosen once this attempt has its primary slot.
-    representatives: Option<Keepers>,
+    delegates: Option<Keepers>,
     /// Whether whole scripts are sent to their groups as requests, which only per-group steps support.
     delegates_scripts: bool,
 }
@@ -147,7 +147,7 @@ struct TrialRunState {
     has_begun: bool,
     /// The read results to pass to the trial run when it resumes.
     read_results: SlotPayloads,
-    /// The finished trial run's reads and writes, kept until the commit. Only the primary slot's part remains here.
+    /// The commit plan of the finished trial run, kept until the commit. It retains only the primary slot's payload.
     plan: Option<CommitPlan>,
     /// When the leases of all the trial run's locks were last renewed.
     renewed_at: Time,
@@ -207,9 +207,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let lease = Micros(BASE_LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
         let idle = Self::new_idle(transaction, host.now());
         let ticket = lock_queue_ticket(since.0, transaction.nonce);
-        let params = StepParams { ticket, is_woken, is_shared, ..idle.params };
-        let is_pinned = primary.is_some();
-        let mut coordinator = Self { scripts, call, is_pinned, strategy, params, lease, ..idle };
+        let params = StepParams { ticket, is_woken, is_multi_client: is_shared, ..idle.params };
+        let is_primary_fixed = primary.is_some();
+        let mut coordinator =
+            Self { scripts, call, is_primary_fixed, strategy, params, lease, ..idle };
         coordinator.begin_per_group(slots, host);
         coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
@@ -230,7 +231,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         Self {
             scripts,
             call,
-            is_pinned: false,
+            is_primary_fixed: false,
             slot_ranges: None,
             strategy: Method::Tried,
             trial_run: TrialRunState::default(),
@@ -253,7 +254,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             unsent_slots,
             bytes_in_flight: 0,
             in_flight: 0,
-            conflicts: Conflicts::default(),
+            conflicts: LockConflicts::default(),
             responsive_groups: BTreeSet::new(),
         }
     }
@@ -276,18 +277,18 @@ impl<B: Buffer, E> Coordinator<B, E> {
             || matches!(self.phase, Phase::RemovingDecision)
     }
 
-    /// Returns whether only `FORGET` is in flight, so that no key is still locked.
+    /// Returns whether only the removal of the decision record is in flight, so that no key is still locked.
     pub const fn is_forgetting(&self) -> bool {
         matches!(self.phase, Phase::RemovingDecision)
     }
 
-    /// Replaces the call with one that more clients have joined, and that uses `slots`.
+    /// Replaces the transaction's call with one that includes more clients' commands and uses `slots`.
     ///
     /// # Panics
     /// Unless `is_yielding` is true.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B), slots: &[Slot]) {
         assert!(self.is_yielding(), "round {} of attempt {}", self.round_count, self.attempts);
-        (self.scripts, self.call, self.params.is_shared) = (sources, call, true);
+        (self.scripts, self.call, self.params.is_multi_client) = (sources, call, true);
         self.set_slots(slots);
     }
 
@@ -356,14 +357,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Starts a round: resumes the trial run, prepares the locally derived requests, or sends `TRY` to the primary slot.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        let draft = self.plan_requests_locally(host);
+        let planned = self.plan_requests_locally(host);
         if self.strategy == Method::Rehearsed {
             return self.advance_trial_run(pause, host);
         }
-        self.choose_representatives(host);
-        let Some(mut needs) = draft else { return self.send_try_to_primary(pause, host) };
+        self.choose_delegates(host);
+        let Some(mut needs) = planned else { return self.send_try_to_primary(pause, host) };
         if self.attempts == 0
-            && !self.is_pinned
+            && !self.is_primary_fixed
             && self.group_prepare.is_none()
             && !needs.is_empty()
         {
@@ -381,7 +382,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return self.send_try_to_primary(pause, host);
         }
         self.transaction.fence = host.fence_of(primary);
-        self.begin_step(Step::Hold, needs, pause, host);
+        self.begin_step_round(Step::Hold, needs, pause, host);
     }
 
     fn plan_requests_locally(&mut self, host: &mut impl Host<B>) -> Option<SlotPayloads> {
@@ -389,8 +390,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return None;
         }
         let fits = self.call.size() <= LOCAL_PLAN_BYTES_MAX;
-        self.choose_representatives(host);
-        let needs = if fits { host.draft(&self.call, self.representatives()) } else { None };
+        self.choose_delegates(host);
+        let needs = if fits { host.draft(&self.call, self.group_delegates()) } else { None };
         if needs.is_none() {
             self.stop_local_planning();
             self.stop_per_group();
@@ -415,14 +416,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let mut call = B::from([&self.scripts[..], &self.step_prefix(step)].concat());
         let others =
             self.prepare_results.iter().filter(|(slot, _)| **slot != self.transaction.home);
-        let receipts = others.map(|(_, receipt)| receipt);
-        add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
-        for receipt in receipts {
-            add_length(&mut call, receipt.len());
-            call.add_piece(receipt);
+        let results = others.map(|(_, result)| result);
+        push_length(&mut call, results.clone().map(|it| size_of::<u32>() + it.len()).sum());
+        for result in results {
+            push_length(&mut call, result.len());
+            call.add_piece(result);
         }
-        if let Some(keepers) = self.representatives() {
-            call.add_bytes(&call_of([keepers.to_bytes()]));
+        if let Some(delegates) = self.group_delegates() {
+            call.add_bytes(&call_of([delegates.to_bytes()]));
         }
         if let Some(ranges) = &self.slot_ranges {
             call.add_bytes(&call_of([RUNS, &ranges.to_bytes()]));
@@ -438,26 +439,35 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn renew_lease(&mut self, now: Time) {
         let lease = self.lease.0 + now.since(self.started_at).min(PREPARE_TIME_MAX).0;
         self.transaction.lease_ms = u32::try_from(lease / 1_000).unwrap_or(u32::MAX);
-        self.params.age = now.since(self.timestamp_taken_at).0 / 1_000;
+        self.params.elapsed_ms = now.since(self.timestamp_taken_at).0 / 1_000;
     }
 
     /// Proposes the host's current time as the timestamp. No slot is prepared yet, so any value is valid.
     fn propose_timestamp(&mut self, host: &impl Host<B>) {
-        let StepParams { ticket, is_woken, is_shared, .. } = self.params;
-        self.params =
-            StepParams { ticket, is_woken, is_shared, date: host.date(), ..StepParams::default() };
+        let StepParams { ticket, is_woken, is_multi_client, .. } = self.params;
+        self.params = StepParams {
+            ticket,
+            is_woken,
+            is_multi_client,
+            timestamp: host.date(),
+            ..StepParams::default()
+        };
         self.timestamp_taken_at = host.now();
     }
 
     /// Adopts the timestamp that the primary slot used, and drops the prepare results if they are not valid at it.
-    fn adopt_timestamp(&mut self, Times { now, ran_at, validity }: Times, host: &mut impl Host<B>) {
+    fn adopt_timestamp(
+        &mut self,
+        StepTimes { now, ran_at, validity }: StepTimes,
+        host: &mut impl Host<B>,
+    ) {
         host.note(Event::Dated(now, self.sent_at));
-        if !self.params.holds_at(ran_at) {
+        if !self.params.is_valid_at(ran_at) {
             self.prepare_results.clear();
-            self.params.validity = Validity::default();
+            self.params.validity = ValidityWindow::default();
         }
         self.params.validity.locked_at = validity.locked_at;
-        (self.params.date, self.params.is_confirmed) = (ran_at, true);
+        (self.params.timestamp, self.params.is_confirmed) = (ran_at, true);
         self.timestamp_taken_at =
             Time(host.now().0.saturating_sub(now.saturating_sub(ran_at).saturating_mul(1_000)));
     }
@@ -489,13 +499,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.participants.extend((self.round_count > 0).then_some(primary));
                 self.locked_slots.extend((self.round_count > 0).then_some(primary));
                 self.stop_local_planning();
-                if let Some(timing) = Times::from_answer(&bytes) {
+                if let Some(timing) = StepTimes::from_answer(&bytes) {
                     self.adopt_timestamp(timing, host);
                 }
                 self.transaction.fence = fence;
                 host.note(Event::Fenced(primary, fence));
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
-                self.begin_step(Step::Hold, needs, Micros(0), host);
+                self.begin_step_round(Step::Hold, needs, Micros(0), host);
             }
             Some(Answer::Receipt(KEYS_CHANGED)) => {
                 self.participants.insert(primary);
@@ -510,7 +520,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 host.note(Event::Aborted);
                 match Answer::fence(&bytes) {
                     Some(fence) => host.note(Event::Fenced(primary, fence)),
-                    // Start the next attempt with a `TRY`, because only that returns the primary slot's current fence.
+                    // Start the next attempt with a `TRY`, the only step that returns the primary slot's fencing token.
                     None => self.stop_local_planning(),
                 }
                 self.lease = Micros(2 * self.lease.0);
@@ -522,11 +532,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.advance_phase(host)
     }
 
-    /// Restarts with locks on all slot ranges. The transaction becomes the oldest, because it waits for every lock
+    /// Restarts with locks on all slot ranges. The transaction gets top priority, because it waits for every lock
     /// holder and none may wait for it.
     fn restart_with_ranges(&mut self, host: &mut impl Host<B>) {
         let primary = self.transaction.home;
-        (self.is_pinned, self.transaction.since) = (true, 0);
+        (self.is_primary_fixed, self.transaction.since) = (true, 0);
         self.slot_ranges = Some(SlotRanges::new([], primary));
         self.stop_local_planning();
         self.stop_per_group();
@@ -591,13 +601,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn restart(&mut self, primary: Slot, host: &mut impl Host<B>) {
         let own = self.transaction.home;
-        let primary = if self.is_pinned { own } else { host.choose_home(&[primary, own]) };
+        let primary = if self.is_primary_fixed { own } else { host.choose_home(&[primary, own]) };
         let nonce = host.nonce();
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
         (self.round_count, self.trial_run, self.prepare_results, self.requests) =
             Default::default();
-        self.group_prepare.iter_mut().for_each(|it| it.representatives = None);
+        self.group_prepare.iter_mut().for_each(|it| it.delegates = None);
         self.propose_timestamp(host);
         if let Some(ranges) = &mut self.slot_ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
@@ -628,9 +638,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn finish(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::ApplyingDecision(!slots.is_empty());
         (self.call, self.trial_run, self.prepare_results, self.requests) = Default::default();
-        let keepers = self.group_prepare.take().and_then(|it| it.representatives);
-        let keeper_of = |slot| keepers.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
-        for &slot in slots.iter().filter(|&&slot| keeper_of(slot) == slot) {
+        let delegates = self.group_prepare.take().and_then(|it| it.delegates);
+        let delegate_of =
+            |slot| delegates.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
+        for &slot in slots.iter().filter(|&&slot| delegate_of(slot) == slot) {
             self.participants.remove(&slot);
             self.send(slot, Step::Run, host);
         }
@@ -660,7 +671,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 }
 
-/// Appends the length of an argument, whose bytes are to follow.
-fn add_length(call: &mut impl Buffer, length: usize) {
+/// Appends an argument's length prefix. The caller then appends the argument's bytes.
+fn push_length(call: &mut impl Buffer, length: usize) {
     call.add_bytes(&u32::try_from(length).expect("calls are far below 4 GiB").to_le_bytes());
 }

@@ -34,7 +34,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         probe.error.get_or_insert(Failure::TimedOut);
     }
 
-    /// Tells the coordinator that further groups seem down. It releases its locks at once if a step in flight may wait for one of them.
+    /// Notifies the coordinator that more groups seem to be down. It releases its locks at once if an in-flight step
+    /// may be waiting for one of those groups.
     pub fn review_outages(&mut self, host: &mut impl Host<B>) {
         if self.can_abort() && !self.is_stalled() {
             self.probe_if_group_down(host);
@@ -111,7 +112,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             _ => None,
         };
         self.phase = Phase::Probing(OutageProbe { started_at, error, suspect_groups });
-        // An in-flight prepare may lock its slot after the `DROP`, so that slot gets another `DROP` at the end.
+        // An in-flight prepare may lock its slot after the abort arrives, so the slot is aborted again at the end.
         let unsettled =
             if self.in_flight > 0 { self.participants.clone() } else { BTreeSet::new() };
         self.participants.extend(slots);
@@ -138,7 +139,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Returns the phase that follows once all steps of the probe have their outcomes.
+    /// Returns the coordinator's next phase, after all requests of the availability probe have completed.
     pub(super) fn end_probe(&mut self, probe: OutageProbe<E>) -> Phase<E> {
         // Remember the groups that answered the probe. The host may still report them as down, which would stall every
         // attempt.

@@ -4,9 +4,9 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
 
 use super::host::{Buffer, Event, Failure, Host, Method};
-use super::{Coordinator, Phase, ReplyMode, Told, add_length};
+use super::{Coordinator, Phase, ReplyMode, Told, push_length};
 use crate::answer::Answer;
-use crate::dating::{StepParams, Times};
+use crate::dating::{StepParams, StepTimes};
 use crate::step::Step;
 
 /// The approximate limit on request bytes in flight. Each step has the same timeout, however many are in flight.
@@ -14,7 +14,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Starts a round that sends `step` to each slot in `bodies`, with that slot's payload.
-    pub(super) fn begin_step(
+    pub(super) fn begin_step_round(
         &mut self,
         step: Step,
         bodies: impl IntoIterator<Item = (Slot, impl Into<B::Piece>)>,
@@ -52,9 +52,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.renew_lease(host.now());
         let head = match self.round_step {
             Step::Ask => {
-                let terms =
-                    StepParams { is_provisional: self.trial_run.allows_stale_reads, ..self.params };
-                Step::Ask.on_terms(&self.transaction, &terms)
+                let params = StepParams {
+                    allows_stale_read: self.trial_run.allows_stale_reads,
+                    ..self.params
+                };
+                Step::Ask.on_terms(&self.transaction, &params)
             }
             step if self.delegates_scripts() => {
                 [&self.scripts[..], &self.step_prefix(step)].concat()
@@ -62,7 +64,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             step => self.step_prefix(step),
         };
         let (mut call, requests) = (B::from(head), &self.requests[&slot]);
-        add_length(&mut call, requests.len());
+        push_length(&mut call, requests.len());
         call.add_piece(requests);
         self.append_last_slot_arg(&mut call, slot);
         self.in_flight += 1;
@@ -90,8 +92,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Ok(bytes) => bytes,
             // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
             Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
-            // Retry via the primary slot: the real call may never make this predicted request, such as a write that was
-            // rejected for lack of memory.
+            // Retry via the primary slot, because the rejected request was only predicted. For example, the real call
+            // may never make a write that was rejected for lack of memory.
             Err(Failure::Refused(_))
                 if self.strategy == Method::Drafted
                     && self.group_prepare.is_none()
@@ -112,30 +114,30 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Err(error) => return self.on_rejection(error, slot, host),
         };
         match Answer::read(&bytes) {
-            Some(Answer::Receipt(receipt)) => {
+            Some(Answer::Receipt(result)) => {
                 self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
                 match (self.round_step, &mut self.trial_run.plan) {
                     (Step::Hold, _) => {
-                        _ = self.prepare_results.insert(slot, B::share(&bytes, receipt));
+                        _ = self.prepare_results.insert(slot, B::share(&bytes, result));
                     }
-                    _ if receipt.is_empty() => {}
+                    _ if result.is_empty() => {}
                     (_, Some(plan)) => {
                         plan.is_stale = true;
                         host.note(Event::Met(slot));
                     }
-                    (_, None) => self.trial_run.read_results.push((slot, receipt.to_vec())),
+                    (_, None) => self.trial_run.read_results.push((slot, result.to_vec())),
                 }
                 self.locked_slots.extend((self.round_step != Step::Ask).then_some(slot));
-                if let Some(timing) = Times::from_answer(&bytes) {
+                if let Some(timing) = StepTimes::from_answer(&bytes) {
                     host.note(Event::Dated(timing.now, self.sent_at));
                     self.params.validity = self.params.validity.and(timing.validity);
                 }
                 self.send_requests(Micros(0), host);
             }
             // The group does not own part of the slot range, so split it. The next round prepares the shorter ranges.
-            Some(Answer::Lacks(lacked)) => {
+            Some(Answer::Lacks(missing)) => {
                 self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                self.slot_ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
+                self.slot_ranges.iter_mut().for_each(|ranges| ranges.cut(missing));
                 self.send_requests(Micros(0), host);
             }
             Some(Answer::Foreign) if self.group_prepare.is_some() => self.on_reject(&bytes, host),

@@ -51,8 +51,8 @@ fn a_long_host_suspension_does_not_inflate_the_lease() {
     let (mut coordinator, mut host, slots) = begin_two_slot_delete();
     host.now = host.now + Micros::from_secs(3_600);
     coordinator.take(slots[0], Ok(Answer::Needs(0, vec![(slots[1], b"")]).to_bytes()), &mut host);
-    let [_, b"HOLD", mut named, _] = arguments_of(&host.sent[1]).unwrap()[..] else { panic!() };
-    assert_eq!(Transaction::take(&mut named).unwrap().lease_ms, 12_000);
+    let [_, b"HOLD", mut header, _] = arguments_of(&host.sent[1]).unwrap()[..] else { panic!() };
+    assert_eq!(Transaction::take(&mut header).unwrap().lease_ms, 12_000);
 }
 
 /// Returns a two-slot transaction after `count` steps were answered, checking its invariants after each.
@@ -74,10 +74,10 @@ fn coordinator_after_steps(count: usize) -> TestCoordinator {
 
 #[test]
 fn the_invariants_hold_to_the_end_and_catch_each_breach() {
-    type Breach = fn(&mut TestCoordinator);
+    type Violation = fn(&mut TestCoordinator);
     assert!(coordinator_after_steps(4).is_forgetting());
     assert!(coordinator_after_steps(5).has_released());
-    let breaches: [(usize, Breach, &str); 9] = [
+    let violations: [(usize, Violation, &str); 9] = [
         (2, |it| it.participants.clear(), "would not release"),
         (1, |it| it.slot_ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),
         (1, |it| it.in_flight = 0, "no step in flight"),
@@ -88,9 +88,9 @@ fn the_invariants_hold_to_the_end_and_catch_each_breach() {
         (1, |it| it.transaction.fence = NO_FENCE, "without a fence"),
         (1, |it| it.bytes_in_flight = 0, "bytes as sent"),
     ];
-    for (count, breach, expected) in breaches {
+    for (count, violate, expected) in violations {
         let mut coordinator = coordinator_after_steps(count);
-        breach(&mut coordinator);
+        violate(&mut coordinator);
         let panic = std::panic::catch_unwind(|| coordinator.check_invariants()).unwrap_err();
         let message = panic.downcast_ref::<String>().expect("it names the transaction");
         assert!(message.contains(expected), "{message}");

@@ -4,7 +4,7 @@ use sunstar_base::call::{arguments_of, call_of};
 
 use super::StepCall::{Commit, Hold, Prepare, ReadAfter, Try};
 use super::*;
-use crate::dating::Validity;
+use crate::dating::ValidityWindow;
 
 const SLOT: Slot = Slot::new(0x1234).expect("below the count");
 const TRANSACTION: Transaction =
@@ -12,15 +12,15 @@ const TRANSACTION: Transaction =
 const STEP_PARAMS: StepParams = StepParams {
     ticket: 6,
     is_woken: true,
-    is_shared: true,
-    date: 7,
-    age: 8,
+    is_multi_client: true,
+    timestamp: 7,
+    elapsed_ms: 8,
     is_confirmed: false,
-    is_provisional: false,
-    validity: Validity { locked_at: 9, expiry: 10, is_dated: true },
+    allows_stale_read: false,
+    validity: ValidityWindow { locked_at: 9, expiry: 10, is_dated: true },
 };
 const HEADER: StepHeader =
-    StepHeader { transaction: TRANSACTION, terms: Some(STEP_PARAMS), is_grouped: false };
+    StepHeader { transaction: TRANSACTION, params: Some(STEP_PARAMS), is_grouped: false };
 const GET: CallArgs<'_> = &[b"GET", b"k"];
 const ENCODED_SEVEN: &[u8] = &7_u64.to_le_bytes();
 const ENCODED_EIGHT: &[u8] = &8_u64.to_le_bytes();
@@ -47,7 +47,7 @@ fn every_step_round_trips() {
     let commit =
         |extent| Commit { header: HEADER, written: b"w", commit_calls: b"c", body: b"b", extent };
     let range = SlotExtent::Range(SLOT);
-    let without_terms = StepHeader { terms: None, ..HEADER };
+    let without_terms = StepHeader { params: None, ..HEADER };
     let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
         (Step::Local.head(), GET, StepCall::RunIfLocal(GET)),
         (Step::Peek.head(), GET, StepCall::Read(GET)),
@@ -202,7 +202,7 @@ fn encoded_calls_are_told_apart_without_splitting_them() {
     let local = [&Step::Local.head()[..], &get].concat();
     assert_eq!([strip_local_prefix(&local), strip_local_prefix(&aged)], [Some(&get[..]), None]);
 
-    let provisional = StepParams { is_provisional: true, ..STEP_PARAMS };
+    let provisional = StepParams { allows_stale_read: true, ..STEP_PARAMS };
     assert!(is_provisional_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
     let others =
         [step_prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];

@@ -4,7 +4,7 @@ use sunstar_base::{GroupId, Index};
 
 use super::Log;
 use crate::BatchNumber;
-use crate::stretch::ReadSpan;
+use crate::read_span::ReadSpan;
 
 impl Log {
     /// The first entry of `group` that can be read back, if any can.
@@ -27,12 +27,12 @@ impl Log {
         from: Index,
         bytes_max: usize,
     ) -> Option<ReadSpan> {
-        let stretch =
+        let span =
             self.index.locate_entries(group, from, self.write_window.durable_upto(), bytes_max)?;
-        let (last, durable) = (stretch.last_batch(), self.write_window.durable_upto());
+        let (last, durable) = (span.last_batch(), self.write_window.durable_upto());
         assert!(last <= durable, "reads batch {last}, durable up to {durable}");
-        self.index.adjust_read_count(stretch.segment, 1);
-        Some(stretch)
+        self.index.adjust_read_count(span.segment, 1);
+        Some(span)
     }
 
     /// Like [`Self::begin_read`] for several groups, each with a start index. The span starts at the earliest requested
@@ -42,10 +42,10 @@ impl Log {
         wanted: &[(GroupId, Index)],
         bytes_max: usize,
     ) -> Option<ReadSpan> {
-        let stretch =
+        let span =
             self.index.locate_for_groups(wanted, self.write_window.durable_upto(), bytes_max)?;
-        self.index.adjust_read_count(stretch.segment, 1);
-        Some(stretch)
+        self.index.adjust_read_count(span.segment, 1);
+        Some(span)
     }
 
     /// Keeps each group's entries from the given index on readable, even if trimmed, until the next call.
@@ -64,20 +64,20 @@ impl Log {
     /// until [`Self::end_read`].
     pub fn begin_rewrite(&mut self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
         let oldest = self.oldest_segment()?;
-        let stretch = self.index.locate_pinning(from, bytes_max)?;
+        let span = self.index.locate_rewrites(from, bytes_max)?;
         // Even the oldest segment may still have writes in flight, because writes to two segments can overlap.
-        if stretch.last_batch() > self.write_window.durable_upto() {
+        if span.last_batch() > self.write_window.durable_upto() {
             return None;
         }
         // `end_read` unpins the span's segment, so that must be the one pinned here.
-        assert_eq!(stretch.segment, oldest, "a rewrite reads another segment than it holds");
+        assert_eq!(span.segment, oldest, "a rewrite reads another segment than it holds");
         self.index.adjust_read_count(oldest, 1);
-        Some(stretch)
+        Some(span)
     }
 
     /// Unpins the segment of a finished read, whether or not the read succeeded.
-    pub fn end_read(&mut self, stretch: &ReadSpan) {
-        self.index.adjust_read_count(stretch.segment, -1);
+    pub fn end_read(&mut self, span: &ReadSpan) {
+        self.index.adjust_read_count(span.segment, -1);
         self.release_segments();
     }
 }

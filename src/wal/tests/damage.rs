@@ -22,43 +22,43 @@ fn batch_offset(batch: BatchNumber) -> usize {
 }
 
 /// Damages the header of a batch in the first segment, so that the batch's contents are unknown.
-fn damage_header(bench: &mut TestLog, batch: BatchNumber) {
-    bench.segment_file(SegmentId(0))[batch_offset(batch) + 20] ^= 1;
+fn damage_header(wal: &mut TestLog, batch: BatchNumber) {
+    wal.segment_file(SegmentId(0))[batch_offset(batch) + 20] ^= 1;
 }
 
 #[test]
 fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"one");
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"one");
     let segment = SegmentId(0);
     let offset = 3 * BLOCK;
-    let last_batch = bench.append(G1, 2, b"two");
+    let last_batch = wal.append(G1, 2, b"two");
     let payload_at = offset + 64 + 40;
-    assert_eq!(&bench.segment_file(segment)[payload_at..payload_at + 3], b"two");
+    assert_eq!(&wal.segment_file(segment)[payload_at..payload_at + 3], b"two");
 
-    assert!(bench.log.needs_closing_batch());
-    bench.segment_file(segment)[payload_at] ^= 1;
-    let recovered = bench.recover();
+    assert!(wal.log.needs_closing_batch());
+    wal.segment_file(segment)[payload_at] ^= 1;
+    let recovered = wal.recover();
     assert_eq!(indices(&recovered.groups[&G1]), [1]);
     assert!(recovered.has_unknown_loss, "one byte is wrong: the write was finished");
     for at in 0..40 {
-        bench.segment_file(segment)[offset + at] ^= 0x5A;
+        wal.segment_file(segment)[offset + at] ^= 0x5A;
     }
-    let recovered = bench.recover();
+    let recovered = wal.recover();
     assert_eq!((indices(&recovered.groups[&G1]), recovered.has_unknown_loss), (vec![1], false));
     for at in 0..40 {
-        bench.segment_file(segment)[offset + at] ^= 0x5A;
+        wal.segment_file(segment)[offset + at] ^= 0x5A;
     }
-    bench.segment_file(segment)[payload_at] ^= 1;
+    wal.segment_file(segment)[payload_at] ^= 1;
 
-    bench.seal_idle();
-    assert!(!bench.log.needs_closing_batch());
-    assert_eq!(bench.log.seal_closing_batch(&mut bench.writes), None);
-    bench.segment_file(segment)[payload_at] ^= 1;
-    let entries = Some(vec![(G1, Index(2))]);
+    wal.seal_idle();
+    assert!(!wal.log.needs_closing_batch());
+    assert_eq!(wal.log.seal_closing_batch(&mut wal.writes), None);
+    wal.segment_file(segment)[payload_at] ^= 1;
+    let lost_entries = Some(vec![(G1, Index(2))]);
     let offset = offset as u64;
-    let damage = Damage { segment, offset, first_batch: last_batch, last_batch, entries };
-    let recovered = bench.recover();
+    let damage = Damage { segment, offset, first_batch: last_batch, last_batch, lost_entries };
+    let recovered = wal.recover();
     assert_eq!(recovered.damage, [damage]);
     assert_eq!(kept(&recovered.groups[&G1]), (vec![1], Some(LossRecord::LOST_ENTRIES)));
 }
@@ -76,17 +76,17 @@ fn a_batch_with_another_salt_is_not_read() {
 #[test]
 fn a_damaged_final_preamble_is_not_a_torn_write() {
     for at in [BLOCK, BLOCK + 24, BLOCK + 62] {
-        let mut bench = TestLog::new(16);
+        let mut wal = TestLog::new(16);
         let mut index = 0;
-        while bench.log.live_segments() < 2 {
-            bench.perform_writes();
+        while wal.log.live_segments() < 2 {
+            wal.perform_writes();
             index += 1;
-            bench.seal_entry(G1, index, &[1; 3000]);
+            wal.seal_entry(G1, index, &[1; 3000]);
         }
-        bench.perform_writes();
-        let newest = bench.log.head_segment().expect("just begun");
-        bench.segment_file(newest)[at] ^= 1;
-        let recovered = bench.recover();
+        wal.perform_writes();
+        let newest = wal.log.head_segment().expect("just begun");
+        wal.segment_file(newest)[at] ^= 1;
+        let recovered = wal.recover();
         assert!(recovered.has_unknown_loss, "byte {at}: {:?}", recovered.damage);
         let [damage] = &recovered.damage[..] else { panic!("{:?}", recovered.damage) };
         assert_eq!((damage.segment, damage.offset), (newest, BLOCK as u64));
@@ -95,30 +95,30 @@ fn a_damaged_final_preamble_is_not_a_torn_write() {
 
 #[test]
 fn a_damaged_log_is_repaired_by_appending() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let state = HardStateRecord { term: Term(4), vote: Some(NodeId(3)) };
-    bench.log.stage_hard_state(G2, state);
-    bench.append(G1, 1, b"one");
-    bench.append(G2, 1, b"other");
-    let lost = bench.append(G1, 2, b"two");
-    bench.append(G1, 3, b"three");
-    bench.append(G2, 2, b"another");
-    bench.seal_idle();
-    damage_header(&mut bench, lost);
-    let found = bench.restart();
+    wal.log.stage_hard_state(G2, state);
+    wal.append(G1, 1, b"one");
+    wal.append(G2, 1, b"other");
+    let lost = wal.append(G1, 2, b"two");
+    wal.append(G1, 3, b"three");
+    wal.append(G2, 2, b"another");
+    wal.seal_idle();
+    damage_header(&mut wal, lost);
+    let found = wal.restart();
     assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::LOST_VOTES)));
     assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
 
-    bench.stage_lost_votes(G1, Index(1));
-    bench.stage_lost_votes(G2, Index(1));
-    bench.append(G1, 2, b"two");
-    let found = bench.restart();
+    wal.stage_lost_votes(G1, Index(1));
+    wal.stage_lost_votes(G2, Index(1));
+    wal.append(G1, 2, b"two");
+    let found = wal.restart();
     assert_eq!(kept(&found[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
     assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
-    bench.append(G2, 2, b"another");
-    bench.log.stage_loss_repaired(G1);
-    bench.append(G1, 3, b"three");
-    let found = bench.restart();
+    wal.append(G2, 2, b"another");
+    wal.log.stage_loss_repaired(G1);
+    wal.append(G1, 3, b"three");
+    let found = wal.restart();
     assert_eq!(kept(&found[&G1]), (vec![1, 2, 3], None));
     assert_eq!(kept(&found[&G2]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
 }
@@ -127,27 +127,27 @@ fn a_damaged_log_is_repaired_by_appending() {
 #[test]
 fn a_damaged_preamble_is_released_with_the_previous_segment() {
     for at in [20, 64] {
-        let mut bench = TestLog::new(16);
-        bench.log.stage_hard_state(G1, HardStateRecord { term: Term(4), vote: Some(NodeId(3)) });
+        let mut wal = TestLog::new(16);
+        wal.log.stage_hard_state(G1, HardStateRecord { term: Term(4), vote: Some(NodeId(3)) });
         let mut index = 0;
-        let second_begins = bench.fill_segments(&mut index, 2);
-        let third_begins = bench.fill_segments(&mut index, 3);
-        bench.segment_file(SegmentId(1))[BLOCK + at] ^= 1;
-        let found = bench.restart();
+        let second_begins = wal.fill_segments(&mut index, 2);
+        let third_begins = wal.fill_segments(&mut index, 3);
+        wal.segment_file(SegmentId(1))[BLOCK + at] ^= 1;
+        let found = wal.restart();
         let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
         assert!(last < second_begins && found[&G1].loss_kind().is_some());
-        bench.stage_lost_votes(G1, last);
-        bench.append_each(G1, last.0 + 1..=third_begins.0 + 20, &[1; 3000]);
-        bench.log.stage_loss_repaired(G1);
-        bench.log.trim(G1, last);
-        bench.append(G2, 1, b"");
-        bench.seal_idle();
-        let found = bench.restart();
+        wal.stage_lost_votes(G1, last);
+        wal.append_each(G1, last.0 + 1..=third_begins.0 + 20, &[1; 3000]);
+        wal.log.stage_loss_repaired(G1);
+        wal.log.trim(G1, last);
+        wal.append(G2, 1, b"");
+        wal.seal_idle();
+        let found = wal.restart();
         assert_eq!(found[&G1].loss_kind(), None);
-        bench.log.trim(G1, Index(third_begins.0 + 20));
-        bench.append_and_trim(G2, 2..40, 0);
-        assert!(bench.log.live_segments() < 4, "{}", bench.log.live_segments());
-        let state = bench.restart()[&G1].hard_state;
+        wal.log.trim(G1, Index(third_begins.0 + 20));
+        wal.append_and_trim(G2, 2..40, 0);
+        assert!(wal.log.live_segments() < 4, "{}", wal.log.live_segments());
+        let state = wal.restart()[&G1].hard_state;
         assert_eq!(state, Some(HardStateRecord { term: Term(4), vote: Some(NodeId(3)) }));
     }
 }
@@ -155,67 +155,67 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
 /// A `LossRecord` covers only the losses known when it was written. Earlier batches can still be damaged later.
 #[test]
 fn a_data_loss_record_does_not_cover_later_damage() {
-    let mut bench = TestLog::new(32);
-    let mut batches: Vec<_> = (1..=3).map(|index| bench.append(G1, index, b"first")).collect();
-    bench.seal_idle();
-    damage_header(&mut bench, batches[2]);
-    assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
-    bench.stage_lost_votes(G1, Index(2));
-    batches.push(bench.append(G1, 3, b"again"));
-    bench.log.stage_loss_repaired(G1);
-    bench.append(G1, 4, b"next");
-    bench.seal_idle();
-    assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2, 3, 4], None));
+    let mut wal = TestLog::new(32);
+    let mut batches: Vec<_> = (1..=3).map(|index| wal.append(G1, index, b"first")).collect();
+    wal.seal_idle();
+    damage_header(&mut wal, batches[2]);
+    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
+    wal.stage_lost_votes(G1, Index(2));
+    batches.push(wal.append(G1, 3, b"again"));
+    wal.log.stage_loss_repaired(G1);
+    wal.append(G1, 4, b"next");
+    wal.seal_idle();
+    assert_eq!(kept(&wal.recover().groups[&G1]), (vec![1, 2, 3, 4], None));
 
-    damage_header(&mut bench, batches[1]);
-    let found = bench.restart();
+    damage_header(&mut wal, batches[1]);
+    let found = wal.restart();
     assert_eq!(
         kept(&found[&G1]),
         (vec![1], Some(LossRecord::LOST_VOTES)),
         "its entry 2 was there then"
     );
-    bench.stage_lost_votes(G1, Index(1));
-    bench.append(G1, 2, b"again");
-    assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
+    wal.stage_lost_votes(G1, Index(1));
+    wal.append(G1, 2, b"again");
+    assert_eq!(kept(&wal.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
 }
 
 /// A group's reset record is lost, but the next segment repeats it. Entries from before the reset must stay dropped,
 /// and the log must not resume from them.
 #[test]
 fn a_lost_reset_is_restored_from_the_next_preamble() {
-    let mut bench = TestLog::new(16);
-    bench.append_each(G2, 1..=3, b"dropped");
+    let mut wal = TestLog::new(16);
+    wal.append_each(G2, 1..=3, b"dropped");
     let mark = SnapshotMark { index: Index(70), term: Term(1) };
-    bench.log.stage_reset(G2, mark);
-    let restart = bench.append(G2, 71, b"lost");
-    bench.fill_segments(&mut 0, 2);
-    bench.seal_idle();
-    damage_header(&mut bench, restart);
+    wal.log.stage_reset(G2, mark);
+    let restart = wal.append(G2, 71, b"lost");
+    wal.fill_segments(&mut 0, 2);
+    wal.seal_idle();
+    damage_header(&mut wal, restart);
     let kept = |group: &RecoveredGroup| (group.last_reset, indices(group), group.loss_kind());
-    let found = bench.restart();
+    let found = wal.restart();
     assert_eq!(kept(&found[&G2]), (Some(mark), vec![], Some(LossRecord::LOST_VOTES)));
 
-    bench.stage_lost_votes(G2, Index(70));
-    bench.append(G2, 71, b"again");
-    bench.log.stage_loss_repaired(G2);
-    bench.append(G2, 72, b"next");
-    bench.seal_idle();
-    assert_eq!(kept(&bench.recover().groups[&G2]), (Some(mark), vec![71, 72], None));
+    wal.stage_lost_votes(G2, Index(70));
+    wal.append(G2, 71, b"again");
+    wal.log.stage_loss_repaired(G2);
+    wal.append(G2, 72, b"next");
+    wal.seal_idle();
+    assert_eq!(kept(&wal.recover().groups[&G2]), (Some(mark), vec![71, 72], None));
 }
 
 /// A group left the node and the record of its return is lost. The next segment's preamble shows that it is back.
 #[test]
 fn a_returned_group_is_active_even_if_its_reset_is_lost() {
-    let mut bench = TestLog::new(16);
-    bench.append(G2, 1, b"of its first life");
-    bench.log.stage_retirement(G2);
-    bench.append(G1, 1, b"");
-    bench.log.stage_reset(G2, SnapshotMark::default());
-    let back = bench.append(G2, 1, b"lost");
-    bench.fill_segments(&mut 1, 2);
-    bench.seal_idle();
-    damage_header(&mut bench, back);
-    let group = &bench.recover().groups[&G2];
+    let mut wal = TestLog::new(16);
+    wal.append(G2, 1, b"of its first life");
+    wal.log.stage_retirement(G2);
+    wal.append(G1, 1, b"");
+    wal.log.stage_reset(G2, SnapshotMark::default());
+    let back = wal.append(G2, 1, b"lost");
+    wal.fill_segments(&mut 1, 2);
+    wal.seal_idle();
+    damage_header(&mut wal, back);
+    let group = &wal.recover().groups[&G2];
     let kept = (group.retired, group.last_reset, indices(group), group.loss_kind());
     assert_eq!(kept, (false, Some(SnapshotMark::default()), vec![], Some(LossRecord::LOST_VOTES)));
 }
@@ -223,81 +223,81 @@ fn a_returned_group_is_active_even_if_its_reset_is_lost() {
 /// A repair stays valid when a segment with part of the damage is released.
 #[test]
 fn a_repair_survives_the_release_of_a_damaged_segment() {
-    let mut bench = TestLog::new(16);
-    bench.fill_segments(&mut 0, 4);
-    bench.seal_idle();
-    let segments: Vec<SegmentId> = bench.disk.files.keys().copied().collect();
+    let mut wal = TestLog::new(16);
+    wal.fill_segments(&mut 0, 4);
+    wal.seal_idle();
+    let segments: Vec<SegmentId> = wal.disk.files.keys().copied().collect();
     for &segment in &segments[..2] {
-        bench.segment_file(segment)[5 * BLOCK + 20] ^= 1;
+        wal.segment_file(segment)[5 * BLOCK + 20] ^= 1;
     }
-    let found = bench.restart();
+    let found = wal.restart();
     let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
     assert!(last > Index::ZERO && found[&G1].loss_kind().is_some());
-    bench.stage_lost_votes(G1, last);
-    bench.append_each(G1, last.0 + 1..last.0 + 30, b"again");
-    bench.log.stage_loss_repaired(G1);
-    bench.append(G1, last.0 + 30, b"certain");
-    bench.seal_idle();
-    assert_eq!(bench.recover().damage.len(), 2);
-    assert_eq!(bench.recover().groups[&G1].loss_kind(), None);
-    bench.log.trim(G1, last);
-    bench.append(G1, last.0 + 31, b"tells");
-    bench.seal_idle();
-    let recovered = bench.recover();
+    wal.stage_lost_votes(G1, last);
+    wal.append_each(G1, last.0 + 1..last.0 + 30, b"again");
+    wal.log.stage_loss_repaired(G1);
+    wal.append(G1, last.0 + 30, b"certain");
+    wal.seal_idle();
+    assert_eq!(wal.recover().damage.len(), 2);
+    assert_eq!(wal.recover().groups[&G1].loss_kind(), None);
+    wal.log.trim(G1, last);
+    wal.append(G1, last.0 + 31, b"tells");
+    wal.seal_idle();
+    let recovered = wal.recover();
     assert_eq!(recovered.groups[&G1].loss_kind(), None, "{:?}", recovered.damage);
 }
 
 /// The number of a discarded batch is reused. The salvage pass must not revive the old batch.
 #[test]
 fn a_discarded_damaged_batch_is_not_revived() {
-    let mut bench = TestLog::new(16);
-    let early = bench.append(G1, 1, b"early");
-    bench.append(G1, 2, b"kept");
-    let given_up = bench.append(G1, 3, b"last");
-    bench.segment_file(SegmentId(0))[batch_offset(given_up) + 64 + 40] ^= 1;
-    let found = bench.restart();
+    let mut wal = TestLog::new(16);
+    let early = wal.append(G1, 1, b"early");
+    wal.append(G1, 2, b"kept");
+    let discarded = wal.append(G1, 3, b"last");
+    wal.segment_file(SegmentId(0))[batch_offset(discarded) + 64 + 40] ^= 1;
+    let found = wal.restart();
     assert_eq!(indices(&found[&G1]), [1, 2]);
-    bench.stage_lost_votes(G1, Index(2));
-    bench.append(G1, 3, b"again");
-    bench.append(G1, 4, b"next");
-    bench.seal_idle();
+    wal.stage_lost_votes(G1, Index(2));
+    wal.append(G1, 3, b"again");
+    wal.append(G1, 4, b"next");
+    wal.seal_idle();
 
-    damage_header(&mut bench, early);
-    let recovered = bench.recover();
+    damage_header(&mut wal, early);
+    let recovered = wal.recover();
     let lost: Vec<_> = recovered.damage.iter().map(|it| (it.first_batch, it.last_batch)).collect();
     assert_eq!(lost, [(early, early)]);
-    bench.restart();
-    assert!(bench.log.begin_rewrite(BatchNumber(0), BLOCK).is_none(), "all of it is dropped");
+    wal.restart();
+    assert!(wal.log.begin_rewrite(BatchNumber(0), BLOCK).is_none(), "all of it is dropped");
 }
 
 #[test]
 fn a_data_loss_record_outlives_its_segment() {
-    let mut bench = TestLog::new(16);
-    bench.stage_lost_votes(G1, Index(0));
-    bench.append_and_trim(G2, 1..60, 0);
-    assert_eq!(bench.restart()[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
+    let mut wal = TestLog::new(16);
+    wal.stage_lost_votes(G1, Index(0));
+    wal.append_and_trim(G2, 1..60, 0);
+    assert_eq!(wal.restart()[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
 }
 
 #[test]
 fn every_damaged_byte_is_detected_or_harmless() {
-    let mut bench = TestLog::new(8);
-    bench.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(1)) });
-    bench.append_each(G1, 1..8, &[3; 700]);
-    bench.seal_idle();
-    assert!(bench.log.live_segments() > 1);
-    let good = bench.recover().groups;
-    let segments: Vec<_> = bench.disk.files.keys().copied().collect();
+    let mut wal = TestLog::new(8);
+    wal.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(1)) });
+    wal.append_each(G1, 1..8, &[3; 700]);
+    wal.seal_idle();
+    assert!(wal.log.live_segments() > 1);
+    let good = wal.recover().groups;
+    let segments: Vec<_> = wal.disk.files.keys().copied().collect();
     let (mut found, mut repaired, mut harmless) = (0, 0, 0);
     for segment in segments {
-        for position in 0..bench.segment_file(segment).len() {
+        for position in 0..wal.segment_file(segment).len() {
             let block = position - position % BLOCK;
             let blank =
-                bench.segment_file(segment)[block..block + BLOCK].iter().all(|&byte| byte == 0);
+                wal.segment_file(segment)[block..block + BLOCK].iter().all(|&byte| byte == 0);
             if blank && position % BLOCK > 0 {
                 continue;
             }
-            bench.segment_file(segment)[position] ^= 0x40;
-            match bench.disk.recover(&bench.config) {
+            wal.segment_file(segment)[position] ^= 0x40;
+            match wal.disk.recover(&wal.config) {
                 Err(_) => found += 1,
                 Ok(recovered) if !recovered.damage.is_empty() => {
                     let group = &recovered.groups[&G1];
@@ -310,7 +310,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
                     harmless += 1;
                 }
             }
-            bench.segment_file(segment)[position] ^= 0x40;
+            wal.segment_file(segment)[position] ^= 0x40;
         }
     }
     // Damage must be detected in all written bytes, except for padding and the final empty batch.
@@ -319,15 +319,15 @@ fn every_damaged_byte_is_detected_or_harmless() {
 }
 
 /// Recovers `G2` with the payload of batch `copies` damaged, and then undoes the damage.
-fn with_damaged_copies(bench: &mut TestLog, copies: BatchNumber) -> RecoveredGroup {
-    let view = view_log(&bench.disk);
+fn with_damaged_copies(wal: &mut TestLog, copies: BatchNumber) -> RecoveredGroup {
+    let view = view_log(&wal.disk);
     let (segment, batch) =
         view.batches().find(|(_, batch)| batch.number == copies).expect("it was written");
     let table = 64 + 40 * batch.records.len();
     let payload = usize::try_from(batch.offset).expect("small") + table;
-    bench.segment_file(segment)[payload] ^= 1;
-    let recovered = bench.recover();
-    bench.segment_file(segment)[payload] ^= 1;
+    wal.segment_file(segment)[payload] ^= 1;
+    let recovered = wal.recover();
+    wal.segment_file(segment)[payload] ^= 1;
     assert_eq!(recovered.damage.len(), 1);
     recovered.groups[&G2].clone()
 }
@@ -335,56 +335,56 @@ fn with_damaged_copies(bench: &mut TestLog, copies: BatchNumber) -> RecoveredGro
 /// A damaged copy loses an entry only if the original is gone and the group has not dropped the entry.
 #[test]
 fn a_damaged_copy_loses_an_entry_only_without_the_original() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     for index in 1..=3 {
-        bench.stage(G2, index, b"kept");
+        wal.stage(G2, index, b"kept");
     }
     let mut index = 0;
-    let copies = |bench: &mut TestLog| {
-        (1..=3).for_each(|index| bench.log.stage_copy(G2, make_entry(index, b"kept")));
-        let number = bench.flush();
-        bench.seal_idle();
+    let copies = |wal: &mut TestLog| {
+        (1..=3).for_each(|index| wal.log.stage_copy(G2, make_entry(index, b"kept")));
+        let number = wal.flush();
+        wal.seal_idle();
         number
     };
-    let second_begins = bench.fill_segments(&mut index, 2);
-    let first = copies(&mut bench);
-    let found = with_damaged_copies(&mut bench, first);
+    let second_begins = wal.fill_segments(&mut index, 2);
+    let first = copies(&mut wal);
+    let found = with_damaged_copies(&mut wal, first);
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the originals are there");
 
     // Release the original entries, then rewrite the copies.
-    bench.fill_segments(&mut index, 3);
-    bench.log.trim(G1, second_begins.previous());
-    assert_eq!(bench.log.live_segments(), 2);
-    bench.fill_segments(&mut index, 3);
-    let found = with_damaged_copies(&mut bench, first);
+    wal.fill_segments(&mut index, 3);
+    wal.log.trim(G1, second_begins.previous());
+    assert_eq!(wal.log.live_segments(), 2);
+    wal.fill_segments(&mut index, 3);
+    let found = with_damaged_copies(&mut wal, first);
     assert_eq!(kept(&found), (vec![], Some(LossRecord::LOST_ENTRIES)), "nothing else holds them");
-    let second = copies(&mut bench);
-    let found = with_damaged_copies(&mut bench, second);
+    let second = copies(&mut wal);
+    let found = with_damaged_copies(&mut wal, second);
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the first copies are there");
-    let found = with_damaged_copies(&mut bench, first);
+    let found = with_damaged_copies(&mut wal, first);
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the second ones are there");
 
-    bench.log.stage_reset(G2, SnapshotMark { index: Index(7), term: Term(1) });
-    bench.append(G2, 8, b"next");
-    let stale = copies(&mut bench);
-    let found = with_damaged_copies(&mut bench, stale);
+    wal.log.stage_reset(G2, SnapshotMark { index: Index(7), term: Term(1) });
+    wal.append(G2, 8, b"next");
+    let stale = copies(&mut wal);
+    let found = with_damaged_copies(&mut wal, stale);
     assert_eq!(kept(&found), (vec![8], None), "they counted for nothing");
 }
 
 /// An invalid batch with valid checksums comes from a faulty process. Recovery reports it and does not replay it.
 #[test]
 fn a_batch_number_outside_its_segment_is_rejected() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"one");
-    bench.append(G1, 2, b"two");
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"one");
+    wal.append(G1, 2, b"two");
     let far = BatchNumber(1 << 40);
-    let batch = &mut bench.segment_file(SegmentId(0))[3 * BLOCK..];
+    let batch = &mut wal.segment_file(SegmentId(0))[3 * BLOCK..];
     for field in [16, 24] {
         batch[field..field + 8].copy_from_slice(&far.0.to_le_bytes());
     }
     let crc = crc32c(&batch[8..64 + 40]);
     batch[4..8].copy_from_slice(&crc.to_le_bytes());
-    let error = bench.disk.recover(&bench.config).expect_err("nonsense");
+    let error = wal.disk.recover(&wal.config).expect_err("nonsense");
     let reason = "its number is none of its segment".to_owned();
     assert_eq!(error, LogError::InvalidBatch { segment: SegmentId(0), batch: far, reason });
 }
@@ -392,10 +392,10 @@ fn a_batch_number_outside_its_segment_is_rejected() {
 /// If a segment header is also written to another file, the two files cannot be told apart.
 #[test]
 fn one_header_in_two_files_is_refused() {
-    let mut bench = TestLog::new(16);
-    bench.fill_segments(&mut 0, 2);
-    let header = bench.segment_file(SegmentId(0))[..BLOCK].to_vec();
-    bench.segment_file(SegmentId(1))[..BLOCK].copy_from_slice(&header);
-    let error = bench.disk.recover(&bench.config).expect_err("two of one order");
+    let mut wal = TestLog::new(16);
+    wal.fill_segments(&mut 0, 2);
+    let header = wal.segment_file(SegmentId(0))[..BLOCK].to_vec();
+    wal.segment_file(SegmentId(1))[..BLOCK].copy_from_slice(&header);
+    let error = wal.disk.recover(&wal.config).expect_err("two of one order");
     assert_eq!(error, LogError::DuplicateSegment { segment: SegmentId(1), other: SegmentId(0) });
 }

@@ -9,39 +9,39 @@ use crate::{
     BLOCK, BatchNumber, EndMark, EndMarkFault, HardStateRecord, LogError, LossRecord, SegmentId,
 };
 
-fn write_end_mark(bench: &mut TestLog) {
-    bench.disk.write_end_mark(bench.config, bench.log.durable_data_batch());
+fn write_end_mark(wal: &mut TestLog) {
+    wal.disk.write_end_mark(wal.config, wal.log.durable_data_batch());
 }
 
 /// Returns a log with an end mark, a vote and entries four batches into `segment-1`, and its last index.
 fn log_with_end_mark() -> (TestLog, u64) {
-    let (mut bench, mut index) = (TestLog::new(16), 0);
-    bench.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(3)) });
-    bench.fill_segments(&mut index, 2);
-    bench.append_each(G1, index + 1..=index + 3, b"late");
-    bench.seal_idle();
-    write_end_mark(&mut bench);
-    (bench, index + 3)
+    let (mut wal, mut index) = (TestLog::new(16), 0);
+    wal.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(3)) });
+    wal.fill_segments(&mut index, 2);
+    wal.append_each(G1, index + 1..=index + 3, b"late");
+    wal.seal_idle();
+    write_end_mark(&mut wal);
+    (wal, index + 3)
 }
 
 /// Restarts a log that lost its tail, and seals a `LossRecord`. Returns the last surviving index.
-fn begin_repair(bench: &mut TestLog) -> u64 {
-    let found = bench.restart();
+fn begin_repair(wal: &mut TestLog) -> u64 {
+    let found = wal.restart();
     assert_eq!(found[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
     let left = indices(&found[&G1]).len() as u64;
-    bench.stage_lost_votes(G1, Index(left));
-    bench.seal();
+    wal.stage_lost_votes(G1, Index(left));
+    wal.seal();
     left
 }
 
-fn assert_is_repaired(bench: &mut TestLog, last: u64) {
-    let left = begin_repair(bench);
+fn assert_is_repaired(wal: &mut TestLog, last: u64) {
+    let left = begin_repair(wal);
     assert!(left < last, "nothing was lost");
-    bench.append_each(G1, left + 1..=last, b"again");
-    bench.log.stage_loss_repaired(G1);
-    bench.append(G1, last + 1, b"certain");
-    write_end_mark(bench);
-    let found = bench.restart();
+    wal.append_each(G1, left + 1..=last, b"again");
+    wal.log.stage_loss_repaired(G1);
+    wal.append(G1, last + 1, b"certain");
+    write_end_mark(wal);
+    let found = wal.restart();
     assert_eq!((indices(&found[&G1]), found[&G1].loss_kind()), ((1..=last + 1).collect(), None));
 }
 
@@ -49,63 +49,63 @@ fn assert_is_repaired(bench: &mut TestLog, last: u64) {
 fn a_log_ending_before_its_mark_reports_loss_until_repaired() {
     // Zero the log from each block in turn, from the third batch to the last non-empty one, across both segments.
     for block in 3..16 + 6 {
-        let (mut bench, last) = log_with_end_mark();
-        let blocks = bench.disk.files.values_mut().flat_map(|file| file.chunks_mut(BLOCK));
+        let (mut wal, last) = log_with_end_mark();
+        let blocks = wal.disk.files.values_mut().flat_map(|file| file.chunks_mut(BLOCK));
         blocks.skip(block).for_each(|bytes| bytes.fill(0));
         println!("zeros from block {block}");
-        assert_is_repaired(&mut bench, last);
+        assert_is_repaired(&mut wal, last);
     }
 }
 
 #[test]
 fn stale_batches_or_a_missing_last_segment_are_tail_loss() {
-    let (mut bench, last) = log_with_end_mark();
-    let stale = bench.segment_file(SegmentId(0))[3 * BLOCK..].to_vec();
-    bench.segment_file(SegmentId(1))[3 * BLOCK..].copy_from_slice(&stale);
-    assert_is_repaired(&mut bench, last);
+    let (mut wal, last) = log_with_end_mark();
+    let stale = wal.segment_file(SegmentId(0))[3 * BLOCK..].to_vec();
+    wal.segment_file(SegmentId(1))[3 * BLOCK..].copy_from_slice(&stale);
+    assert_is_repaired(&mut wal, last);
 
-    let (mut bench, last) = log_with_end_mark();
-    bench.disk.files.remove(&SegmentId(1));
-    assert_is_repaired(&mut bench, last);
+    let (mut wal, last) = log_with_end_mark();
+    wal.disk.files.remove(&SegmentId(1));
+    assert_is_repaired(&mut wal, last);
 }
 
 #[test]
 fn an_empty_log_with_an_end_mark_is_rejected() {
-    let (mut bench, _) = log_with_end_mark();
+    let (mut wal, _) = log_with_end_mark();
     let missing = Some(LogError::MissingSegment { start: BatchNumber(1) });
-    bench.disk.files.values_mut().for_each(|file| file.fill(0));
-    assert_eq!(bench.disk.recover(&bench.config).err(), missing);
-    bench.disk.files.clear();
-    assert_eq!(bench.disk.recover(&bench.config).err(), missing);
+    wal.disk.files.values_mut().for_each(|file| file.fill(0));
+    assert_eq!(wal.disk.recover(&wal.config).err(), missing);
+    wal.disk.files.clear();
+    assert_eq!(wal.disk.recover(&wal.config).err(), missing);
 }
 
 /// The repair starts by writing three blocks: a segment header, its preamble, and the `LossRecord`.
 #[test]
 fn a_crash_during_repair_still_reports_lost_votes() {
     for arrived in 0..8 {
-        let (mut bench, last) = log_with_end_mark();
-        bench.segment_file(SegmentId(1))[3 * BLOCK..].fill(0);
-        begin_repair(&mut bench);
-        bench.disk.pending_writes.append(&mut bench.writes);
+        let (mut wal, last) = log_with_end_mark();
+        wal.segment_file(SegmentId(1))[3 * BLOCK..].fill(0);
+        begin_repair(&mut wal);
+        wal.disk.pending_writes.append(&mut wal.writes);
         let mut sectors = 0..;
-        bench.disk.lose_power(|| sectors.next().is_some_and(|it| (arrived >> (it / 8)) & 1 == 1));
-        // The next process run only writes the end mark before it crashes.
-        bench.restart();
-        write_end_mark(&mut bench);
+        wal.disk.lose_power(|| sectors.next().is_some_and(|it| (arrived >> (it / 8)) & 1 == 1));
+        // Restart, and write only the end mark file before the next crash.
+        wal.restart();
+        write_end_mark(&mut wal);
         println!("blocks {arrived:03b}");
-        assert_is_repaired(&mut bench, last);
+        assert_is_repaired(&mut wal, last);
     }
 }
 
 #[test]
 fn neither_a_lost_closing_batch_nor_an_old_mark_is_damage() {
-    let (mut bench, last) = log_with_end_mark();
-    assert!(bench.segment_file(SegmentId(1))[6 * BLOCK..].starts_with(b"SBAT"));
-    bench.segment_file(SegmentId(1))[6 * BLOCK..].fill(0);
-    assert_eq!(bench.restart()[&G1].loss_kind(), None);
+    let (mut wal, last) = log_with_end_mark();
+    assert!(wal.segment_file(SegmentId(1))[6 * BLOCK..].starts_with(b"SBAT"));
+    wal.segment_file(SegmentId(1))[6 * BLOCK..].fill(0);
+    assert_eq!(wal.restart()[&G1].loss_kind(), None);
     // Simulate an older program that recycles every segment without updating the end mark.
-    bench.append_and_trim(G1, last + 1..last + 80, 0);
-    assert!(bench.recover().damage.is_empty());
+    wal.append_and_trim(G1, last + 1..last + 80, 0);
+    assert!(wal.recover().damage.is_empty());
 }
 
 #[test]

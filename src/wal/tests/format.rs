@@ -10,11 +10,11 @@ use crate::{BLOCK, EntryRecord, HardStateRecord, SegmentId, SnapshotMark, Superb
 
 #[test]
 fn the_log_matches_its_golden_file() {
-    let mut bench = TestLog::new(8);
+    let mut wal = TestLog::new(8);
     let vote = Some(NodeId(3));
-    bench.log.stage_reset(GroupId(6), SnapshotMark { index: Index(0x50), term: Term(8) });
+    wal.log.stage_reset(GroupId(6), SnapshotMark { index: Index(0x50), term: Term(8) });
     let hard_state = HardStateRecord { term: Term(9), vote };
-    bench.log.stage_hard_state(GroupId(7), hard_state);
+    wal.log.stage_hard_state(GroupId(7), hard_state);
     let entry = |index, payload| EntryRecord {
         term: Term(9),
         index: Index(index),
@@ -24,17 +24,17 @@ fn the_log_matches_its_golden_file() {
     };
     let entries = [entry(0x1234, b"first payload "), entry(0x1235, b"second")];
     for entry in entries.clone() {
-        bench.log.stage_entry(GroupId(7), entry);
+        wal.log.stage_entry(GroupId(7), entry);
     }
-    bench.log.stage_copy(GroupId(7), entries[0].clone());
-    bench.flush();
-    bench.seal_idle();
-    let written = &bench.disk.files[&SegmentId(0)];
+    wal.log.stage_copy(GroupId(7), entries[0].clone());
+    wal.flush();
+    wal.seal_idle();
+    let written = &wal.disk.files[&SegmentId(0)];
     expect_file!["../../../schema/log.hex"].assert_eq(&hex_dump::of(written));
 
     let file = hex_dump::bytes(include_str!("../../../schema/log.hex"), written.len());
     let disk = Disk { files: [(SegmentId(0), file)].into(), ..Disk::default() };
-    let recovered = disk.recover(&bench.config).expect("undamaged");
+    let recovered = disk.recover(&wal.config).expect("undamaged");
     assert_eq!(recovered.groups[&GroupId(7)].entries, entries);
     assert_eq!(recovered.groups[&GroupId(7)].hard_state, Some(hard_state));
     assert_eq!(recovered.groups[&GroupId(6)].last_reset.map(|mark| mark.index), Some(Index(0x50)));

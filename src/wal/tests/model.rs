@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use fastrand::Rng;
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::transcript::build_log;
+use super::builder::build_log;
 use crate::record::{GroupRecord, Record};
 use crate::testing::{Disk, test_config};
 use crate::{
@@ -103,7 +103,7 @@ impl ModelTest {
     }
 
     /// Runs `steps` random operations on a new log, and makes all its records durable.
-    fn flushed_after(seed: u64, steps: usize) -> Self {
+    fn run_and_flush(seed: u64, steps: usize) -> Self {
         let mut world = Self::new(seed);
         (0..steps).for_each(|_| world.step());
         world.flush_all();
@@ -287,23 +287,23 @@ impl ModelTest {
         let mut from = BatchNumber(0);
         for _ in 0..self.rng.u32(1..4) {
             let bytes_max = self.rng.usize(0..50_000);
-            let Some(stretch) = self.log.begin_rewrite(from, bytes_max) else { break };
-            for (group, entry) in self.decode_span(&stretch) {
+            let Some(span) = self.log.begin_rewrite(from, bytes_max) else { break };
+            for (group, entry) in self.decode_span(&span) {
                 let latest =
                     self.latest_state.get(&group).and_then(|g| g.entries.get(&entry.index));
                 if latest == Some(&entry) {
                     self.stage(group, Record::EntryCopy(entry));
                 }
             }
-            from = stretch.last_batch().next();
-            self.log.end_read(&stretch);
+            from = span.last_batch().next();
+            self.log.end_read(&span);
         }
     }
 
-    fn decode_span(&self, stretch: &ReadSpan) -> Vec<(GroupId, EntryRecord)> {
-        let start = usize::try_from(stretch.offset).expect("within memory");
-        let bytes = &self.disk.files[&stretch.segment][start..start + stretch.length];
-        stretch.decode(bytes).expect("undamaged")
+    fn decode_span(&self, span: &ReadSpan) -> Vec<(GroupId, EntryRecord)> {
+        let start = usize::try_from(span.offset).expect("within memory");
+        let bytes = &self.disk.files[&span.segment][start..start + span.length];
+        span.decode(bytes).expect("undamaged")
     }
 
     /// Reads entries back and checks them, sometimes from a segment that is about to be released.
@@ -315,13 +315,13 @@ impl ModelTest {
         let last = entries.last_key_value().map_or(from, |(last, _)| last.0.max(from));
         let from = Index(self.rng.u64(from..=last));
         let bytes_max = self.rng.usize(0..100_000);
-        if let Some(stretch) = self.log.begin_read(group, from, bytes_max) {
-            let found = self.decode_span(&stretch);
+        if let Some(span) = self.log.begin_read(group, from, bytes_max) {
+            let found = self.decode_span(&span);
             let upto = Index(from.0 + found.len() as u64);
             let expected = entries.range(from..upto).map(|(_, entry)| entry);
             assert!(found.iter().map(|(_, entry)| entry).eq(expected), "{group} from {from}");
             assert!(found.iter().all(|(its, _)| *its == group));
-            self.log.end_read(&stretch);
+            self.log.end_read(&span);
             self.entries_read += found.len();
         }
     }
@@ -405,7 +405,7 @@ impl ModelTest {
 fn the_log_matches_the_model_after_every_crash() {
     let mut entries_read = 0;
     for seed in 0..60 {
-        let mut world = ModelTest::flushed_after(seed, 1500);
+        let mut world = ModelTest::run_and_flush(seed, 1500);
         world.restart();
         entries_read += world.entries_read;
     }
@@ -429,19 +429,19 @@ fn a_new_log_matches_the_model_after_early_crashes() {
 #[test]
 fn a_rebuilt_log_matches_the_model() {
     for seed in 200..220 {
-        let mut world = ModelTest::flushed_after(seed, 1000);
+        let mut world = ModelTest::run_and_flush(seed, 1000);
         let found = world.disk.recover(&world.config).expect("nothing was damaged").groups;
         let config = test_config(world.rng.u64(16..64));
-        let anew = build_log(config, &found).recover(&config).expect("an undamaged log").groups;
-        assert_eq!(anew, found);
-        world.verify(&anew, &world.latest_state);
+        let rebuilt = build_log(config, &found).recover(&config).expect("an undamaged log").groups;
+        assert_eq!(rebuilt, found);
+        world.verify(&rebuilt, &world.latest_state);
     }
 }
 
 #[test]
 fn damage_to_a_flushed_log_is_harmless_or_reported() {
     for seed in 100..110 {
-        let mut world = ModelTest::flushed_after(seed, 600);
+        let mut world = ModelTest::run_and_flush(seed, 600);
         let (mut reported, mut harmless) = (0, 0);
         for _ in 0..300 {
             let mut disk = world.disk.clone();

@@ -24,10 +24,10 @@ pub(super) struct TestLog {
 impl TestLog {
     pub(super) fn new(segment_blocks: u64) -> Self {
         let config = test_config(segment_blocks);
-        let mut bench =
+        let mut wal =
             Self { config, log: Log::new(config), disk: Disk::default(), writes: Vec::new() };
-        bench.create_segments();
-        bench
+        wal.create_segments();
+        wal
     }
 
     /// Resumes the log that was recovered from `disk`, without creating segments.
@@ -153,20 +153,20 @@ pub(super) fn indices(group: &RecoveredGroup) -> Vec<u64> {
 
 #[test]
 fn written_records_are_recovered() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let state = HardStateRecord { term: Term(4), vote: Some(NodeId(3)) };
-    bench.log.stage_hard_state(G1, state);
-    bench.stage(G1, 1, b"one");
-    bench.stage(G2, 1, b"");
-    bench.stage(G1, 2, &[9; 9000]);
-    assert!(bench.log.has_staged());
-    assert_eq!(bench.seal(), BatchNumber(2));
-    assert!(!bench.log.has_staged());
-    assert_eq!(bench.log.in_flight(), 2);
-    bench.perform_writes();
-    assert_eq!(bench.log.durable_batch(), BatchNumber(2));
+    wal.log.stage_hard_state(G1, state);
+    wal.stage(G1, 1, b"one");
+    wal.stage(G2, 1, b"");
+    wal.stage(G1, 2, &[9; 9000]);
+    assert!(wal.log.has_staged());
+    assert_eq!(wal.seal(), BatchNumber(2));
+    assert!(!wal.log.has_staged());
+    assert_eq!(wal.log.in_flight(), 2);
+    wal.perform_writes();
+    assert_eq!(wal.log.durable_batch(), BatchNumber(2));
 
-    let groups = bench.restart();
+    let groups = wal.restart();
     let expected = RecoveredGroup {
         hard_state: Some(state),
         entries: vec![make_entry(1, b"one"), make_entry(2, &[9; 9000])],
@@ -179,281 +179,281 @@ fn written_records_are_recovered() {
 
 #[test]
 fn an_entry_replaces_everything_from_its_index_on() {
-    let mut bench = TestLog::new(16);
-    bench.append_each(G1, 1..=5, b"old");
-    bench.append(G1, 3, b"new");
-    let groups = bench.restart();
+    let mut wal = TestLog::new(16);
+    wal.append_each(G1, 1..=5, b"old");
+    wal.append(G1, 3, b"new");
+    let groups = wal.restart();
     assert_eq!(indices(&groups[&G1]), [1, 2, 3]);
     assert_eq!(groups[&G1].entries[2], make_entry(3, b"new"));
-    bench.append(G1, 4, b"next");
-    assert_eq!(indices(&bench.restart()[&G1]), [1, 2, 3, 4]);
+    wal.append(G1, 4, b"next");
+    assert_eq!(indices(&wal.restart()[&G1]), [1, 2, 3, 4]);
 }
 
 #[test]
 fn a_reset_drops_what_came_before_and_nothing_after() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"gone");
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"gone");
     let mark = SnapshotMark { index: Index(70), term: Term(3) };
-    bench.log.stage_reset(G1, mark);
-    bench.append(G1, 71, b"kept");
-    let groups = bench.restart();
+    wal.log.stage_reset(G1, mark);
+    wal.append(G1, 71, b"kept");
+    let groups = wal.restart();
     assert_eq!((groups[&G1].last_reset, indices(&groups[&G1])), (Some(mark), vec![71]));
 }
 
 #[test]
 fn a_preamble_repeats_what_a_recycled_segment_held() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let state = HardStateRecord { term: Term(9), vote: None };
     let mark = SnapshotMark { index: Index(4), term: Term(3) };
-    bench.log.stage_hard_state(G1, state);
-    bench.log.stage_reset(G1, mark);
-    bench.flush();
-    bench.append_and_trim(G1, 5..200, 1);
-    assert!(bench.disk.files.len() <= 4, "{} files", bench.disk.files.len());
-    let groups = bench.restart();
+    wal.log.stage_hard_state(G1, state);
+    wal.log.stage_reset(G1, mark);
+    wal.flush();
+    wal.append_and_trim(G1, 5..200, 1);
+    assert!(wal.disk.files.len() <= 4, "{} files", wal.disk.files.len());
+    let groups = wal.restart();
     assert_eq!((groups[&G1].hard_state, groups[&G1].last_reset), (Some(state), Some(mark)));
     assert_eq!(groups[&G1].entries.last(), Some(&make_entry(199, &[1; 3000])));
 }
 
 #[test]
 fn entries_of_a_released_segment_are_not_recovered() {
-    let (mut bench, mut index) = (TestLog::new(16), 0);
-    let first_kept = bench.fill_segments(&mut index, 2);
-    bench.log.trim(G1, first_kept);
-    bench.append(G1, index + 1, b"tells that the first segment is given up");
-    assert_eq!(bench.log.live_segments(), 1);
-    assert_eq!(indices(&bench.restart()[&G1]), [index, index + 1]);
+    let (mut wal, mut index) = (TestLog::new(16), 0);
+    let first_kept = wal.fill_segments(&mut index, 2);
+    wal.log.trim(G1, first_kept);
+    wal.append(G1, index + 1, b"tells that the first segment is given up");
+    assert_eq!(wal.log.live_segments(), 1);
+    assert_eq!(indices(&wal.restart()[&G1]), [index, index + 1]);
 }
 
 #[test]
 fn a_retired_group_keeps_only_its_hard_state() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let state = HardStateRecord { term: Term(9), vote: Some(NodeId(2)) };
-    bench.log.stage_hard_state(G1, state);
-    bench.append(G1, 1, b"gone");
-    bench.log.trim(G1, Index(1));
-    bench.log.stage_retirement(G1);
-    bench.append_and_trim(G2, 1..200, 1);
+    wal.log.stage_hard_state(G1, state);
+    wal.append(G1, 1, b"gone");
+    wal.log.trim(G1, Index(1));
+    wal.log.stage_retirement(G1);
+    wal.append_and_trim(G2, 1..200, 1);
     // The group's acknowledged entries are dropped too, so it is marked as having lost entries.
     let data_loss =
         Some(LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) });
     let hard_state = Some(state);
     let expected =
         RecoveredGroup { hard_state, data_loss, retired: true, ..RecoveredGroup::default() };
-    assert_eq!(bench.restart()[&G1], expected);
+    assert_eq!(wal.restart()[&G1], expected);
 
     let mark = SnapshotMark::default();
-    bench.log.stage_reset(G1, mark);
-    bench.append(G1, 1, b"back");
-    bench.append_and_trim(G2, 200..400, 1);
+    wal.log.stage_reset(G1, mark);
+    wal.append(G1, 1, b"back");
+    wal.append_and_trim(G2, 200..400, 1);
     let entries = vec![make_entry(1, b"back")];
     let last_reset = Some(mark);
     let expected =
         RecoveredGroup { hard_state, last_reset, data_loss, entries, ..RecoveredGroup::default() };
-    assert_eq!(bench.restart()[&G1], expected, "an old snapshot covers nothing of it");
-    bench.log.stage_loss_repaired(G1);
-    bench.append(G1, 2, b"and certain");
-    assert_eq!(bench.restart()[&G1].data_loss, None);
+    assert_eq!(wal.restart()[&G1], expected, "an old snapshot covers nothing of it");
+    wal.log.stage_loss_repaired(G1);
+    wal.append(G1, 2, b"and certain");
+    assert_eq!(wal.restart()[&G1].data_loss, None);
 }
 
 #[test]
 fn one_group_keeps_the_oldest_segment_and_is_named() {
-    let mut bench = TestLog::new(16);
-    bench.append(G2, 1, b"lagging");
-    bench.append_each(G1, 1..100, &[1; 3000]);
-    bench.log.trim(G1, Index(99));
-    let segments = bench.log.live_segments();
+    let mut wal = TestLog::new(16);
+    wal.append(G2, 1, b"lagging");
+    wal.append_each(G1, 1..100, &[1; 3000]);
+    wal.log.trim(G1, Index(99));
+    let segments = wal.log.live_segments();
     assert!(segments > 5, "{segments}");
-    assert_eq!(bench.log.live_bytes(), segments as u64 * bench.config.segment_bytes);
-    let mut holding = Vec::new();
-    bench.log.groups_pinning_oldest(&mut holding);
-    assert_eq!(holding.iter().map(|holder| holder.group).collect::<Vec<_>>(), [G2]);
-    bench.log.trim(G2, Index(1));
-    assert_eq!(bench.log.live_segments(), 1);
+    assert_eq!(wal.log.live_bytes(), segments as u64 * wal.config.segment_bytes);
+    let mut pinning = Vec::new();
+    wal.log.groups_pinning_oldest(&mut pinning);
+    assert_eq!(pinning.iter().map(|holder| holder.group).collect::<Vec<_>>(), [G2]);
+    wal.log.trim(G2, Index(1));
+    assert_eq!(wal.log.live_segments(), 1);
 }
 
 /// Reads back and rewrites the entries that pin the oldest segment.
-fn rewrite_oldest_entries(bench: &mut TestLog) {
+fn rewrite_oldest_entries(wal: &mut TestLog) {
     let mut from = BatchNumber(0);
-    while let Some(stretch) = bench.log.begin_rewrite(from, 2 * BLOCK) {
-        let start = usize::try_from(stretch.offset).expect("small");
-        let bytes = bench.segment_file(stretch.segment)[start..start + stretch.length].to_vec();
-        for (group, entry) in stretch.decode(&bytes).expect("as written") {
-            bench.log.stage_copy(group, entry);
+    while let Some(span) = wal.log.begin_rewrite(from, 2 * BLOCK) {
+        let start = usize::try_from(span.offset).expect("small");
+        let bytes = wal.segment_file(span.segment)[start..start + span.length].to_vec();
+        for (group, entry) in span.decode(&bytes).expect("as written") {
+            wal.log.stage_copy(group, entry);
         }
-        from = stretch.last_batch().next();
-        bench.log.end_read(&stretch);
+        from = span.last_batch().next();
+        wal.log.end_read(&span);
     }
-    bench.flush();
+    wal.flush();
 }
 
 #[test]
 fn a_lagging_groups_entries_are_rewritten_and_recovered() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let kept: Vec<EntryRecord> = (1..=3).map(|index| make_entry(index, b"kept")).collect();
     for entry in &kept {
-        bench.log.stage_entry(G2, entry.clone());
+        wal.log.stage_entry(G2, entry.clone());
     }
     let mut most = 0;
     for index in 1..200 {
-        bench.append(G1, index, &[1; 3000]);
-        bench.log.trim(G1, Index(index));
-        if bench.log.live_segments() > 2 {
-            rewrite_oldest_entries(&mut bench);
+        wal.append(G1, index, &[1; 3000]);
+        wal.log.trim(G1, Index(index));
+        if wal.log.live_segments() > 2 {
+            rewrite_oldest_entries(&mut wal);
         }
-        most = most.max(bench.log.live_segments());
+        most = most.max(wal.log.live_segments());
         if index % 20 == 0 {
-            assert_eq!(bench.restart()[&G2].entries, kept, "after {index}");
-            bench.log.trim(G1, Index(index));
+            assert_eq!(wal.restart()[&G2].entries, kept, "after {index}");
+            wal.log.trim(G1, Index(index));
         }
     }
     assert!(most <= 4, "{most} segments for three small entries");
     // Rewritten entries can be replaced and appended to like any others.
-    bench.append(G2, 3, b"other");
-    assert_eq!(indices(&bench.restart()[&G2]), [1, 2, 3]);
-    bench.append(G2, 4, b"next");
-    assert_eq!(indices(&bench.restart()[&G2]), [1, 2, 3, 4]);
+    wal.append(G2, 3, b"other");
+    assert_eq!(indices(&wal.restart()[&G2]), [1, 2, 3]);
+    wal.append(G2, 4, b"next");
+    assert_eq!(indices(&wal.restart()[&G2]), [1, 2, 3, 4]);
 }
 
 #[test]
 fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
-    let mut bench = TestLog::new(16);
-    (1..=3).for_each(|index| bench.stage(G2, index, b"kept"));
+    let mut wal = TestLog::new(16);
+    (1..=3).for_each(|index| wal.stage(G2, index, b"kept"));
     for index in 1..200 {
         if index == 100 {
             // The original entries are overwritten by now, so recovery cannot know the group's last index.
-            bench.restart();
-            bench.append(G2, 2, b"other");
+            wal.restart();
+            wal.append(G2, 2, b"other");
         }
-        bench.append(G1, index, &[1; 3000]);
-        bench.log.trim(G1, Index(index));
-        if bench.log.live_segments() > 2 {
-            rewrite_oldest_entries(&mut bench);
+        wal.append(G1, index, &[1; 3000]);
+        wal.log.trim(G1, Index(index));
+        if wal.log.live_segments() > 2 {
+            rewrite_oldest_entries(&mut wal);
         }
-        assert!(bench.log.live_segments() <= 4, "after {index}");
+        assert!(wal.log.live_segments() <= 4, "after {index}");
     }
-    assert_eq!(indices(&bench.restart()[&G2]), [1, 2]);
+    assert_eq!(indices(&wal.restart()[&G2]), [1, 2]);
 }
 
 #[test]
 fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"dropped");
-    bench.log.stage_reset(G1, SnapshotMark { index: Index(5), term: Term(1) });
-    bench.stage(G1, 6, b"kept");
-    bench.log.stage_copy(G1, make_entry(1, b"dropped"));
-    bench.log.stage_copy(G1, make_entry(5, b"dropped"));
-    bench.flush();
-    assert_eq!(bench.log.first_stored_index(G1), Some(Index(6)));
-    assert_eq!(indices(&bench.restart()[&G1]), [6]);
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"dropped");
+    wal.log.stage_reset(G1, SnapshotMark { index: Index(5), term: Term(1) });
+    wal.stage(G1, 6, b"kept");
+    wal.log.stage_copy(G1, make_entry(1, b"dropped"));
+    wal.log.stage_copy(G1, make_entry(5, b"dropped"));
+    wal.flush();
+    assert_eq!(wal.log.first_stored_index(G1), Some(Index(6)));
+    assert_eq!(indices(&wal.restart()[&G1]), [6]);
 }
 
 #[test]
 fn entries_are_read_back_only_while_their_segment_stays() {
-    let mut bench = TestLog::new(16);
-    bench.append_each(G1, 1..=4, &[1; 3000]);
-    let stretch = bench.log.begin_read(G1, Index(2), 8192).expect("it is there");
-    assert_eq!(stretch.length, 2 * BLOCK, "two batches of a block");
-    bench.append_each(G1, 5..100, &[1; 3000]);
-    bench.log.trim(G1, Index(99));
-    assert!(bench.log.live_segments() > 5, "the read keeps it, and with it all that follow");
-    let start = usize::try_from(stretch.offset).expect("small");
-    let bytes = bench.segment_file(stretch.segment)[start..start + stretch.length].to_vec();
-    let found = stretch.decode(&bytes).expect("as written");
+    let mut wal = TestLog::new(16);
+    wal.append_each(G1, 1..=4, &[1; 3000]);
+    let span = wal.log.begin_read(G1, Index(2), 8192).expect("it is there");
+    assert_eq!(span.length, 2 * BLOCK, "two batches of a block");
+    wal.append_each(G1, 5..100, &[1; 3000]);
+    wal.log.trim(G1, Index(99));
+    assert!(wal.log.live_segments() > 5, "the read keeps it, and with it all that follow");
+    let start = usize::try_from(span.offset).expect("small");
+    let bytes = wal.segment_file(span.segment)[start..start + span.length].to_vec();
+    let found = span.decode(&bytes).expect("as written");
     assert_eq!(found, [(G1, make_entry(2, &[1; 3000])), (G1, make_entry(3, &[1; 3000]))]);
-    bench.log.end_read(&stretch);
-    assert_eq!(bench.log.live_segments(), 1);
-    assert!(bench.log.begin_read(G1, Index(2), 8192).is_none(), "it is gone");
+    wal.log.end_read(&span);
+    assert_eq!(wal.log.live_segments(), 1);
+    assert!(wal.log.begin_read(G1, Index(2), 8192).is_none(), "it is gone");
 
     for position in 0..3000 {
         let mut bytes = bytes.clone();
         bytes[position] ^= 1;
-        let refused = stretch.decode(&bytes).expect_err("a flipped bit");
+        let refused = span.decode(&bytes).expect_err("a flipped bit");
         assert!(matches!(refused, LogError::Corrupt { .. }), "{refused}");
     }
-    assert!(stretch.decode(&[]).is_err(), "a read that failed");
+    assert!(span.decode(&[]).is_err(), "a read that failed");
 }
 
 #[test]
 fn what_is_not_durable_is_not_read_back() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"durable");
-    bench.seal_entry(G1, 2, b"on its way");
-    let stretch = bench.log.begin_read(G1, Index(1), usize::MAX).expect("durable");
-    assert_eq!(stretch.length, BLOCK, "the batch that is durable");
-    bench.log.end_read(&stretch);
-    assert!(bench.log.begin_read(G1, Index(2), usize::MAX).is_none());
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"durable");
+    wal.seal_entry(G1, 2, b"on its way");
+    let span = wal.log.begin_read(G1, Index(1), usize::MAX).expect("durable");
+    assert_eq!(span.length, BLOCK, "the batch that is durable");
+    wal.log.end_read(&span);
+    assert!(wal.log.begin_read(G1, Index(2), usize::MAX).is_none());
 }
 
 #[test]
 fn batches_after_a_torn_write_are_never_recovered() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"one");
-    bench.seal_entry(G1, 2, b"lost");
-    bench.seal_entry(G1, 3, b"arrived");
-    bench.lose_all_but_last_write();
-    assert!(bench.recover().torn_bytes > 0);
-    assert_eq!(indices(&bench.restart()[&G1]), [1]);
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"one");
+    wal.seal_entry(G1, 2, b"lost");
+    wal.seal_entry(G1, 3, b"arrived");
+    wal.lose_all_but_last_write();
+    assert!(wal.recover().torn_bytes > 0);
+    assert_eq!(indices(&wal.restart()[&G1]), [1]);
 
     // After the restart, a new batch replaces the lost one. The stale batch after it must not pass for its successor.
-    bench.append(G1, 2, b"lost");
-    assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
-    bench.append(G1, 3, b"new");
-    assert_eq!(bench.restart()[&G1].entries[2], make_entry(3, b"new"));
+    wal.append(G1, 2, b"lost");
+    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
+    wal.append(G1, 3, b"new");
+    assert_eq!(wal.restart()[&G1].entries[2], make_entry(3, b"new"));
 }
 
 #[test]
 fn refilling_a_hole_identically_does_not_revive_later_batches() {
-    // Without the process run in the header, the rewritten batch would be identical and pass the checksum chain.
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"one");
-    bench.seal_idle();
-    bench.seal_entry(G1, 2, b"same");
-    bench.seal_entry(G1, 3, b"stale");
-    bench.lose_all_but_last_write();
-    bench.restart();
-    bench.append(G1, 2, b"same");
-    assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
+    // Only the restart counter in the header distinguishes the rewritten batch from the lost one in the checksum chain.
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"one");
+    wal.seal_idle();
+    wal.seal_entry(G1, 2, b"same");
+    wal.seal_entry(G1, 3, b"stale");
+    wal.lose_all_but_last_write();
+    wal.restart();
+    wal.append(G1, 2, b"same");
+    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
 }
 
 #[test]
 fn many_staged_records_are_split_into_ordered_batches() {
-    let mut bench = TestLog::new(64);
+    let mut wal = TestLog::new(64);
     for index in 1..=40 {
-        bench.stage(G1, index, &[5; 8000]);
+        wal.stage(G1, index, &[5; 8000]);
     }
     let mut batches = 0;
-    while bench.log.has_staged() {
-        bench.flush();
+    while wal.log.has_staged() {
+        wal.flush();
         batches += 1;
     }
     assert!((5..=8).contains(&batches), "{batches}");
-    assert_eq!(bench.log.staged_bytes(), 0);
-    assert_eq!(indices(&bench.restart()[&G1]), (1..=40).collect::<Vec<_>>());
+    assert_eq!(wal.log.staged_bytes(), 0);
+    assert_eq!(indices(&wal.restart()[&G1]), (1..=40).collect::<Vec<_>>());
 }
 
 #[test]
 fn one_entry_may_be_larger_than_a_batch() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"small");
-    bench.append(G1, 2, &vec![7; 12 * BLOCK]);
-    bench.append(G1, 3, b"small");
-    assert_eq!(indices(&bench.restart()[&G1]), [1, 2, 3]);
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"small");
+    wal.append(G1, 2, &vec![7; 12 * BLOCK]);
+    wal.append(G1, 3, b"small");
+    assert_eq!(indices(&wal.restart()[&G1]), [1, 2, 3]);
 }
 
 #[test]
 #[should_panic(expected = "do not fit an empty segment")]
 fn an_entry_larger_than_a_segment_is_a_bug() {
-    let mut bench = TestLog::new(16);
-    bench.seal_entry(G1, 1, &vec![7; 16 * BLOCK]);
+    let mut wal = TestLog::new(16);
+    wal.seal_entry(G1, 1, &vec![7; 16 * BLOCK]);
 }
 
 #[test]
 #[should_panic(expected = "entry 3 of g1 comes after entry 1")]
 fn a_gap_between_entries_is_a_bug() {
-    let mut bench = TestLog::new(16);
-    bench.stage(G1, 1, b"");
-    bench.seal_entry(G1, 3, b"");
+    let mut wal = TestLog::new(16);
+    wal.stage(G1, 1, b"");
+    wal.seal_entry(G1, 3, b"");
 }
 
 #[test]
@@ -481,51 +481,51 @@ fn without_a_segment_everything_stays_staged() {
 /// The disk fills up, so no segment can be created. Snapshots then free the existing segments.
 #[test]
 fn a_full_disk_heals_by_snapshots_alone() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let mut index = 1;
-    while bench.disk.files.len() < 4 {
-        bench.append(G1, index, &[1; 3000]);
+    while wal.disk.files.len() < 4 {
+        wal.append(G1, index, &[1; 3000]);
         index += 1;
     }
     let number = loop {
-        bench.stage(G1, index, &[1; 3000]);
-        match bench.log.seal_batch(&mut bench.writes) {
-            Some(_) => bench.perform_writes(),
+        wal.stage(G1, index, &[1; 3000]);
+        match wal.log.seal_batch(&mut wal.writes) {
+            Some(_) => wal.perform_writes(),
             None => break index,
         }
         index += 1;
     };
-    assert!(bench.writes.is_empty());
-    bench.log.trim(G1, Index(number - 1));
-    assert_eq!(bench.log.seal_batch(&mut bench.writes), None, "only tells what was given up");
-    bench.perform_writes();
-    assert!(bench.log.seal_batch(&mut bench.writes).is_some());
-    bench.perform_writes();
-    assert!(!bench.log.has_staged());
-    assert_eq!(bench.restart()[&G1].entries.last(), Some(&make_entry(number, &[1; 3000])));
+    assert!(wal.writes.is_empty());
+    wal.log.trim(G1, Index(number - 1));
+    assert_eq!(wal.log.seal_batch(&mut wal.writes), None, "only tells what was given up");
+    wal.perform_writes();
+    assert!(wal.log.seal_batch(&mut wal.writes).is_some());
+    wal.perform_writes();
+    assert!(!wal.log.has_staged());
+    assert_eq!(wal.restart()[&G1].entries.last(), Some(&make_entry(number, &[1; 3000])));
 }
 
 /// The header write of a new segment is lost, but later writes to the segment reach the disk.
 #[test]
 fn a_segment_whose_beginning_was_lost_is_used_again() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let mut index = 0;
-    while bench.log.live_segments() < 2 {
+    while wal.log.live_segments() < 2 {
         index += 1;
-        bench.seal_entry(G1, index, &[1; 3000]);
-        if bench.log.live_segments() < 2 {
-            bench.perform_writes();
+        wal.seal_entry(G1, index, &[1; 3000]);
+        if wal.log.live_segments() < 2 {
+            wal.perform_writes();
         }
     }
-    assert_eq!(bench.writes.len(), 2, "the head of the segment, and the batch");
+    assert_eq!(wal.writes.len(), 2, "the head of the segment, and the batch");
     for keep in [0, 1] {
-        let mut torn = bench.disk.clone();
-        torn.apply(&bench.writes[keep], |_| true);
-        let recovered = torn.recover(&bench.config).expect("nothing was acknowledged there");
+        let mut torn = wal.disk.clone();
+        torn.apply(&wal.writes[keep], |_| true);
+        let recovered = torn.recover(&wal.config).expect("nothing was acknowledged there");
         let last = recovered.groups[&G1].entries.last().map(|entry| entry.index.0);
         assert_eq!(last, Some(index - 1));
 
-        let mut resumed = TestLog::resume(bench.config, torn, recovered);
+        let mut resumed = TestLog::resume(wal.config, torn, recovered);
         for index in index..index + 30 {
             resumed.stage(G1, index, &[2; 3000]);
             resumed.log.seal_batch(&mut resumed.writes).expect("a segment is ready");
@@ -540,23 +540,23 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
 /// The first process run crashes with nothing durable, and only writes to its second segment reach the disk.
 #[test]
 fn a_log_whose_first_segment_never_arrived_is_empty() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let mut index = 0;
-    while bench.log.live_segments() < 2 {
+    while wal.log.live_segments() < 2 {
         index += 1;
-        bench.seal_entry(G1, index, &[1; 3000]);
+        wal.seal_entry(G1, index, &[1; 3000]);
     }
-    let [.., head, batch] = &bench.writes[..] else { panic!("two segments were begun") };
+    let [.., head, batch] = &wal.writes[..] else { panic!("two segments were begun") };
     let mut header = head.clone();
     header.bytes.truncate(BLOCK);
     for arrived in [vec![header], vec![head.clone()], vec![head.clone(), batch.clone()]] {
-        let mut disk = bench.disk.clone();
+        let mut disk = wal.disk.clone();
         disk.pending_writes = arrived;
         disk.lose_power(|| true);
-        let recovered = disk.recover(&bench.config).expect("nothing was acknowledged");
+        let recovered = disk.recover(&wal.config).expect("nothing was acknowledged");
         assert!(recovered.groups.is_empty());
 
-        let mut resumed = TestLog::resume(bench.config, disk, recovered);
+        let mut resumed = TestLog::resume(wal.config, disk, recovered);
         resumed.append(G1, 1, b"anew");
         assert_eq!(resumed.recover().groups[&G1].entries, [make_entry(1, b"anew")]);
     }
@@ -566,25 +566,25 @@ fn a_log_whose_first_segment_never_arrived_is_empty() {
 #[test]
 fn a_lost_header_of_the_newest_segment_is_detected() {
     for segments in [1, 2, 9] {
-        let mut bench = TestLog::new(16);
-        let (mut index, mut begun, mut before) = (0, 0, bench.disk.clone());
-        while begun < segments {
+        let mut wal = TestLog::new(16);
+        let (mut index, mut started, mut before) = (0, 0, wal.disk.clone());
+        while started < segments {
             index += 1;
-            let newest = bench.log.head_segment();
-            let files = bench.disk.clone();
-            bench.append(G1, index, &[1; 3000]);
-            if bench.log.head_segment() != newest {
-                (begun, before) = (begun + 1, files);
+            let newest = wal.log.head_segment();
+            let files = wal.disk.clone();
+            wal.append(G1, index, &[1; 3000]);
+            if wal.log.head_segment() != newest {
+                (started, before) = (started + 1, files);
             }
-            bench.log.trim(G1, Index(index.saturating_sub(6)));
+            wal.log.trim(G1, Index(index.saturating_sub(6)));
         }
-        bench.append(G1, index + 1, b"acknowledged");
-        bench.seal_idle();
-        let newest = bench.log.head_segment().expect("one was begun");
+        wal.append(G1, index + 1, b"acknowledged");
+        wal.seal_idle();
+        let newest = wal.log.head_segment().expect("one was begun");
         let head = before.files[&newest][..BLOCK].to_vec();
         assert_eq!(head.iter().all(|&byte| byte == 0), segments < 9, "used again in the end");
-        bench.segment_file(newest)[..BLOCK].copy_from_slice(&head);
-        match bench.disk.recover(&bench.config) {
+        wal.segment_file(newest)[..BLOCK].copy_from_slice(&head);
+        match wal.disk.recover(&wal.config) {
             Ok(found) => assert!(found.groups[&G1].votes_lost, "{segments}: {found:?}"),
             Err(error) => assert_eq!(error, LogError::MissingSegment { start: BatchNumber(1) }),
         }
@@ -594,26 +594,26 @@ fn a_lost_header_of_the_newest_segment_is_detected() {
 /// All batches are gone, but the segment headers prove that durable batches existed.
 #[test]
 fn a_log_of_nothing_but_headers_is_refused() {
-    let mut bench = TestLog::new(16);
-    bench.fill_segments(&mut 0, 3);
-    bench.disk.files.values_mut().for_each(|file| file[BLOCK..].fill(0));
-    let error = bench.disk.recover(&bench.config).expect_err("all of it is gone");
+    let mut wal = TestLog::new(16);
+    wal.fill_segments(&mut 0, 3);
+    wal.disk.files.values_mut().for_each(|file| file[BLOCK..].fill(0));
+    let error = wal.disk.recover(&wal.config).expect_err("all of it is gone");
     assert_eq!(error, LogError::MissingSegment { start: BatchNumber(1) });
-    bench.disk.files.remove(&SegmentId(1));
-    bench.disk.recover(&bench.config).expect_err("all of it is gone");
+    wal.disk.files.remove(&SegmentId(1));
+    wal.disk.recover(&wal.config).expect_err("all of it is gone");
 }
 
 #[test]
 fn a_missing_segment_file_is_detected() {
-    let mut bench = TestLog::new(16);
-    bench.append_each(G1, 1..60, &[1; 3000]);
-    bench.seal_idle();
-    let segments = bench.log.live_segments();
+    let mut wal = TestLog::new(16);
+    wal.append_each(G1, 1..60, &[1; 3000]);
+    wal.seal_idle();
+    let segments = wal.log.live_segments();
     assert!(segments > 3);
-    for (position, (&segment, _)) in bench.disk.files.iter().enumerate() {
-        let mut disk = bench.disk.clone();
+    for (position, (&segment, _)) in wal.disk.files.iter().enumerate() {
+        let mut disk = wal.disk.clone();
         disk.files.remove(&segment);
-        let result = disk.recover(&bench.config);
+        let result = disk.recover(&wal.config);
         // The absence of the last segment is undetectable, because nothing refers to it. A missing spare is harmless.
         assert_eq!(result.is_err(), position < segments - 1, "{segment}: {result:?}");
     }
@@ -621,64 +621,64 @@ fn a_missing_segment_file_is_detected() {
 
 #[test]
 fn a_log_with_another_identity_is_rejected() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"");
-    let mut stranger = bench.config;
-    stranger.identity.node = NodeId(7);
-    let error = bench.disk.recover(&stranger).expect_err("another node's");
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"");
+    let mut foreign = wal.config;
+    foreign.identity.node = NodeId(7);
+    let error = wal.disk.recover(&foreign).expect_err("another node's");
     assert_eq!(error.to_string(), "segment-0 belongs to node 2, not to node 7");
 
-    bench.config.segment_bytes *= 2;
-    let error = bench.disk.recover(&bench.config).expect_err("another length");
+    wal.config.segment_bytes *= 2;
+    let error = wal.disk.recover(&wal.config).expect_err("another length");
     assert_eq!(error.to_string(), "segment-0 has 65536 bytes instead of 131072");
 
-    bench.config.segment_bytes /= 2;
-    bench.segment_file(SegmentId(0))[8] = 9;
-    let error = bench.disk.recover(&bench.config).expect_err("another version");
+    wal.config.segment_bytes /= 2;
+    wal.segment_file(SegmentId(0))[8] = 9;
+    let error = wal.disk.recover(&wal.config).expect_err("another version");
     assert!(error.to_string().contains("format version 9"), "{error}");
 }
 
 /// Two process runs write independently, as if all writes of the first had been unreadable.
 #[test]
 fn the_chain_refuses_a_successor_of_another_batch() {
-    let mut bench = TestLog::new(16);
-    bench.append(G1, 1, b"one");
-    bench.restart();
-    let mut twin = Log::resume(bench.config, bench.recover().log_state);
+    let mut wal = TestLog::new(16);
+    wal.append(G1, 1, b"one");
+    wal.restart();
+    let mut twin = Log::resume(wal.config, wal.recover().log_state);
 
     let mut stale = Vec::new();
     for (index, payload) in [(2, b"lost"), (3, b"late")] {
         twin.stage_entry(G1, make_entry(index, payload));
         twin.seal_batch(&mut stale);
     }
-    bench.append(G1, 2, b"kept");
-    bench.disk.pending_writes.extend(stale.pop());
-    bench.disk.lose_power(|| true);
-    assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
+    wal.append(G1, 2, b"kept");
+    wal.disk.pending_writes.extend(stale.pop());
+    wal.disk.lose_power(|| true);
+    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
 }
 
 /// The oldest segment's release is recorded only in a batch that follows a lost batch. If that segment were overwritten
 /// at once, and the lost batch's replacement were lost too, the log would have no start.
 #[test]
 fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
-    let mut bench = TestLog::new(16);
+    let mut wal = TestLog::new(16);
     let mut index = 0;
-    bench.fill_segments(&mut index, 2);
-    bench.log.trim(G1, Index(index));
-    assert_eq!(bench.log.live_segments(), 1);
+    wal.fill_segments(&mut index, 2);
+    wal.log.trim(G1, Index(index));
+    assert_eq!(wal.log.live_segments(), 1);
     for index in index + 1..=index + 2 {
-        bench.seal_entry(G1, index, b"");
+        wal.seal_entry(G1, index, b"");
     }
-    bench.lose_all_but_last_write();
-    bench.disk.files.remove(&SegmentId(2)).expect("the spare");
+    wal.lose_all_but_last_write();
+    wal.disk.files.remove(&SegmentId(2)).expect("the spare");
 
-    let mut log = Log::resume(bench.config, bench.recover().log_state);
+    let mut log = Log::resume(wal.config, wal.recover().log_state);
     let mut wanted = Vec::new();
     log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [SegmentId(2)], "the first segment is no spare yet");
     log.stage_entry(G1, make_entry(index + 1, b""));
-    log.seal_batch(&mut bench.writes);
-    bench.disk.perform_writes(&mut log, &mut bench.writes);
+    log.seal_batch(&mut wal.writes);
+    wal.disk.perform_writes(&mut log, &mut wal.writes);
     log.segment_failed(SegmentId(2));
     wanted.clear();
     log.segments_to_create(&mut wanted);
@@ -688,25 +688,25 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
 /// The I/O driver stops zeroing a new segment file when the log is blocked on it.
 #[test]
 fn a_segment_is_awaited_only_while_nothing_can_be_written() {
-    let mut bench = TestLog::new(16);
-    assert_eq!(bench.log.awaited_segment(), None);
+    let mut wal = TestLog::new(16);
+    assert_eq!(wal.log.awaited_segment(), None);
     let (mut wanted, mut index) = (Vec::new(), 0);
     // The current segment and the spare are filled while the next file is being made.
     let awaited = loop {
-        bench.log.segments_to_create(&mut wanted);
+        wal.log.segments_to_create(&mut wanted);
         index += 1;
-        bench.log.stage_entry(G1, make_entry(index, &[1; 3000]));
-        if bench.log.seal_batch(&mut bench.writes).is_none() {
-            break bench.log.awaited_segment();
+        wal.log.stage_entry(G1, make_entry(index, &[1; 3000]));
+        if wal.log.seal_batch(&mut wal.writes).is_none() {
+            break wal.log.awaited_segment();
         }
-        assert_eq!(bench.log.awaited_segment(), None, "entry {index} was sealed");
-        bench.perform_writes();
+        assert_eq!(wal.log.awaited_segment(), None, "entry {index} was sealed");
+        wal.perform_writes();
     };
     assert_eq!(awaited, wanted.first().copied(), "the one that was asked for");
     assert!(awaited.is_some());
-    bench.log.segment_ready(awaited.expect("just seen"));
-    assert_eq!(bench.log.awaited_segment(), None);
-    bench.log.seal_batch(&mut bench.writes).expect("a segment is ready");
+    wal.log.segment_ready(awaited.expect("just seen"));
+    assert_eq!(wal.log.awaited_segment(), None);
+    wal.log.seal_batch(&mut wal.writes).expect("a segment is ready");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot};
 use super::{Answer, Outcome, Status};
 use crate::WireError;
 use crate::error::check_count;
-use crate::flat::{Field, FlatTable, append_flat};
+use crate::flat::{Field, FlatTable, append_flat_frame};
 use crate::frame::{Frame, FrameKind, HEADER_LEN};
 use crate::generated::client as schema;
 use crate::map::SlotRun;
@@ -75,7 +75,7 @@ impl ReplyBuilder {
     /// # Panics
     /// If there are more answers than a request can hold commands.
     pub fn push(&mut self, answer: Answer, value: Option<&[u8]>) {
-        self.push_or_status(Status::ReplyFull, answer, value);
+        self.push_if_fits(Status::ReplyFull, answer, value);
     }
 
     /// Adds the answer to the next write, with its reply. If that does not fit any more, the answer is
@@ -86,15 +86,15 @@ impl ReplyBuilder {
     /// If there are more answers than a request can hold commands.
     #[inline]
     pub fn push_write(&mut self, answer: Answer, reply: Option<&[u8]>) {
-        self.push_or_status(Status::Forgotten, answer, reply);
+        self.push_if_fits(Status::Forgotten, answer, reply);
     }
 
     #[inline]
-    fn push_or_status(&mut self, without_room: Status, answer: Answer, value: Option<&[u8]>) {
+    fn push_if_fits(&mut self, if_full: Status, answer: Answer, value: Option<&[u8]>) {
         assert!(self.answers.len() < FRAME_COMMANDS_MAX, "more answers than commands");
         let value = value.unwrap_or_default();
         if self.data.len() + value.len() > REPLY_VALUES_MAX {
-            self.answers.push(Answer { status: without_room, ..answer }.to_schema(0).0);
+            self.answers.push(Answer { status: if_full, ..answer }.to_schema(0).0);
             return;
         }
         self.answers.push(answer.to_schema(value.len()).0);
@@ -139,7 +139,7 @@ impl ReplyBuilder {
         self.encode_with(head, detail, out);
     }
 
-    /// For a rejection for lack of capacity: replaces the answers with the groups to use for these ascending slot ranges.
+    /// Replaces the answers with redirects from ascending slot ranges to groups, when a full group rejects a frame.
     pub fn set_redirects(&mut self, runs: &[SlotRun]) {
         self.clear();
         for &SlotRun { first, last, group } in runs {
@@ -152,7 +152,7 @@ impl ReplyBuilder {
     }
 
     /// Moves the answers into a reply for a client in this process, without encoding them.
-    pub fn take(&mut self, head: &ReplyHead) -> OwnedReply {
+    pub fn take_reply(&mut self, head: &ReplyHead) -> OwnedReply {
         OwnedReply {
             head: *head,
             answers: take_buffer(&mut self.answers),
@@ -187,7 +187,7 @@ impl ReplyBuilder {
             unless_empty(!has_notes, Field::bytes(&self.notes)),
         ];
         let body_start = out.len() + HEADER_LEN;
-        append_flat(FrameKind::Reply, &fields, out);
+        append_flat_frame(FrameKind::Reply, &fields, out);
         // An oversized reply would loop forever: the client would drop the connection, retry, and get it again.
         let length = out.len() - body_start;
         assert!(length <= CLIENT_FRAME_BODY_MAX, "a reply of {length} bytes");
@@ -226,7 +226,7 @@ impl OwnedReply {
         ReplyView { head: *head, detail: "", notes, answers, data }
     }
 
-    /// See [`ReplyView::values`].
+    /// Returns the concatenated values of all answers, like [`ReplyView::values`].
     pub fn into_values(self) -> Vec<u8> {
         self.data
     }
@@ -265,7 +265,7 @@ impl<'a> ReplyView<'a> {
         self.len() == 0
     }
 
-    /// Returns the group to use for `slot` instead, if this is a rejection for lack of capacity that names one.
+    /// Returns the group to which `slot` is redirected, if this reply is a full group's rejection that names one.
     pub fn redirect_for(&self, slot: Slot) -> Option<GroupId> {
         let is_before = |row: &EncodedAnswer| schema::Answer(*row).index() < slot.number().into();
         let run = schema::Answer(*self.answers.get(self.answers.partition_point(is_before))?);
@@ -279,21 +279,21 @@ impl<'a> ReplyView<'a> {
     }
 
     /// The answers in the commands' order, each with the value it read or nothing.
-    pub fn answers(&self) -> Answers<'a> {
-        Answers { rows: self.answers.iter(), data: self.data }
+    pub fn answers(&self) -> AnswerIter<'a> {
+        AnswerIter { rows: self.answers.iter(), data: self.data }
     }
 }
 
 /// A reply's answers with the values read.
 #[derive(Clone, Debug)]
-pub struct Answers<'a> {
+pub struct AnswerIter<'a> {
     /// The remaining answers.
     rows: slice::Iter<'a, EncodedAnswer>,
     /// The concatenated values of the remaining answers.
     data: &'a [u8],
 }
 
-impl<'a> Iterator for Answers<'a> {
+impl<'a> Iterator for AnswerIter<'a> {
     type Item = (Answer, &'a [u8]);
 
     #[inline]
@@ -309,7 +309,7 @@ impl<'a> Iterator for Answers<'a> {
     }
 }
 
-impl ExactSizeIterator for Answers<'_> {}
+impl ExactSizeIterator for AnswerIter<'_> {}
 
 /// Reads a server's reply.
 ///

@@ -17,7 +17,7 @@ pub const FLAG_EXPECT_ABSENT: u8 = 1;
 pub const FLAG_BY_SLOT: u8 = 2;
 
 /// Operation flag: the operation is deferred unless the group has run the previous one (`schema/across.md`).
-pub const ORDERED: u8 = 4;
+pub const FLAG_ORDERED: u8 = 4;
 
 /// Operation flag: the operation may overtake earlier ones that wait for a lock.
 pub const FLAG_MAY_OVERTAKE: u8 = 8;
@@ -235,9 +235,9 @@ impl<'a> Iterator for Operations<'a> {
             sequence: Sequence(row.sequence()),
             kind: OperationKind::from_number(row.kind()),
             flags: row.flags(),
-            key: self.take(usize::from(row.key_length())),
-            value: self.take(row.value_length() as usize),
-            expected: self.take(row.expected_length() as usize),
+            key: self.take_bytes(usize::from(row.key_length())),
+            value: self.take_bytes(row.value_length() as usize),
+            expected: self.take_bytes(row.expected_length() as usize),
         })
     }
 
@@ -250,7 +250,7 @@ impl<'a> Iterator for Operations<'a> {
                 + row.expected_length() as usize
         };
         let (before, rest) = self.rows.as_slice().split_at(skipped.min(self.rows.len()));
-        self.take(before.iter().map(size).sum());
+        self.take_bytes(before.iter().map(size).sum());
         self.rows = rest.iter();
         self.next()
     }
@@ -264,7 +264,7 @@ impl ExactSizeIterator for Operations<'_> {}
 
 impl<'a> Operations<'a> {
     #[inline]
-    fn take(&mut self, length: usize) -> &'a [u8] {
+    fn take_bytes(&mut self, length: usize) -> &'a [u8] {
         let (taken, rest) = self.data.split_at(length);
         self.data = rest;
         taken

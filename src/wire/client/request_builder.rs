@@ -9,7 +9,7 @@ use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner};
 
 use super::request::EncodedOperation;
 use super::{Operation, OperationKind};
-use crate::flat::{Field, append_flat, write_prefix};
+use crate::flat::{Field, append_flat_frame, write_prefix};
 use crate::frame::{FrameKind, HEADER_LEN, add_checksums, finish_frame};
 use crate::generated::client as schema;
 
@@ -223,7 +223,7 @@ impl RequestBuilder {
 
     fn append<const N: usize>(&self, kind: FrameKind, fields: &[Field<'_>; N], out: &mut Vec<u8>) {
         let start = out.len();
-        append_flat(kind, fields, out);
+        append_flat_frame(kind, fields, out);
         self.check_overhead(out.len() - start - self.data_len());
     }
 
@@ -279,7 +279,7 @@ const _: () = assert!(
 /// Appends an `OpenSession` frame to `out`.
 pub fn encode_open_session(request: u64, group: GroupId, out: &mut Vec<u8>) {
     let fields = [Field::U64(request), Field::U32(group.0)];
-    append_flat(FrameKind::OpenSession, &fields, out);
+    append_flat_frame(FrameKind::OpenSession, &fields, out);
 }
 
 /// Appends a gateway's `OpenSession` frame to `out`.
@@ -291,18 +291,18 @@ pub fn encode_open_owned_session(
 ) {
     let [node, core, started] = owner.to_words().map(Field::U64);
     let fields = [Field::U64(request), Field::U32(group.0), node, core, started];
-    append_flat(FrameKind::OpenSession, &fields, out);
+    append_flat_frame(FrameKind::OpenSession, &fields, out);
 }
 
 /// Appends a `CloseSession` frame to `out`.
 pub fn encode_close_session(request: u64, group: GroupId, session: SessionId, out: &mut Vec<u8>) {
     let fields = [Field::U64(request), Field::U64(session.0), Field::U32(group.0)];
-    append_flat(FrameKind::CloseSession, &fields, out);
+    append_flat_frame(FrameKind::CloseSession, &fields, out);
 }
 
 /// Appends a `MapRequest` frame to `out`.
 pub fn encode_map_request(request: u64, out: &mut Vec<u8>) {
-    append_flat(FrameKind::MapRequest, &[Field::U64(request)], out);
+    append_flat_frame(FrameKind::MapRequest, &[Field::U64(request)], out);
 }
 
 #[cfg(test)]

@@ -92,17 +92,17 @@ fn encode_atomic_batch(keys: &[&[u8]], sequences: &[u64]) -> AlignedBuf {
 
 #[test]
 fn an_atomic_batch_has_one_slot_and_no_gaps() {
-    let refusal = |buffer: &AlignedBuf| parse_request(&sole_frame(buffer)).err();
+    let error_of = |buffer: &AlignedBuf| parse_request(&sole_frame(buffer)).err();
     let tagged: [&[u8]; 3] = [b"{t}a", b"{t}b", b"{t}a"];
     assert!(parse_write(&sole_frame(&encode_atomic_batch(&tagged, &[7, 8, 9]))).atomic);
-    assert_eq!(refusal(&encode_atomic_batch(&[], &[])), None);
-    assert_eq!(refusal(&encode_atomic_batch(&[b"k", b"k"], &[0, 1])), None);
+    assert_eq!(error_of(&encode_atomic_batch(&[], &[])), None);
+    assert_eq!(error_of(&encode_atomic_batch(&[b"k", b"k"], &[0, 1])), None);
     let gap = |position| Some(WireError::SequenceGap { position });
-    assert_eq!(refusal(&encode_atomic_batch(&tagged, &[7, 8, 10])), gap(2));
-    assert_eq!(refusal(&encode_atomic_batch(&tagged, &[7, 7, 8])), gap(1));
-    assert_eq!(refusal(&encode_atomic_batch(&tagged, &[u64::MAX, 0, 1])), gap(1));
+    assert_eq!(error_of(&encode_atomic_batch(&tagged, &[7, 8, 10])), gap(2));
+    assert_eq!(error_of(&encode_atomic_batch(&tagged, &[7, 7, 8])), gap(1));
+    assert_eq!(error_of(&encode_atomic_batch(&tagged, &[u64::MAX, 0, 1])), gap(1));
     let crossing = encode_atomic_batch(&[b"{t}a", b"{t}b", b"{u}a"], &[7, 8, 9]);
-    assert_eq!(refusal(&crossing), Some(WireError::CrossSlot { position: 2 }));
+    assert_eq!(error_of(&crossing), Some(WireError::CrossSlot { position: 2 }));
 }
 
 /// Frames of older clients, which have no `atomic` field, keep their meaning.
@@ -251,11 +251,11 @@ fn a_full_frame_passes_and_nothing_fits_after_it() {
         builder.push(&operation);
     }
     let short = Operation { key: &key[..1], ..operation };
-    let mut room = VALUE_MAX;
-    while !builder.fits(1 + room) {
-        room -= 1;
+    let mut remaining = VALUE_MAX;
+    while !builder.fits(1 + remaining) {
+        remaining -= 1;
     }
-    builder.push(&Operation { value: &value[..room], ..short });
+    builder.push(&Operation { value: &value[..remaining], ..short });
     let buffer =
         encode_aligned(|out| builder.encode_write(1, GroupId(1), SessionId(1), Sequence(1), out));
     let frame = sole_frame(&buffer);
@@ -423,7 +423,7 @@ fn an_owned_reply_matches_its_encoded_frame() {
             }
         };
         fill(&mut builder);
-        let owned = builder.take(&REPLY_HEAD);
+        let owned = builder.take_reply(&REPLY_HEAD);
         fill(&mut builder);
         let frame = encode_aligned(|out| builder.encode(&REPLY_HEAD, out));
         let parsed = parse_reply(&sole_frame(&frame)).expect("a reply");

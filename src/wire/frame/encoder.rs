@@ -1,4 +1,4 @@
-//! Building frames.
+//! Encodes frames: header, body, padding and checksums.
 
 use flatbuffers::{FlatBufferBuilder, Vector, WIPOffset};
 use sunstar_base::checksum::crc32c;

@@ -42,11 +42,11 @@ fn consecutive_frames_are_scanned() {
     assert!(trusted_frames(&buffer).map(|frame| frame.body).eq(bodies));
     let mut rest = &buffer[..];
     for body in bodies {
-        let Ok(Scanned::Frame(frame)) = scan_frame(rest, 9) else { panic!("a frame") };
+        let Ok(FrameScan::Frame(frame)) = scan_frame(rest, 9) else { panic!("a frame") };
         assert_eq!((frame.kind, frame.body), (FrameKind::Write, body));
         rest = &rest[frame.bytes.len()..];
     }
-    assert_eq!(scan_frame(rest, 9), Ok(Scanned::Incomplete { needed: HEADER_LEN }));
+    assert_eq!(scan_frame(rest, 9), Ok(FrameScan::Incomplete { needed: HEADER_LEN }));
     assert_eq!(scan_trusted(rest), None);
 }
 
@@ -80,7 +80,7 @@ fn an_oversized_frame_is_refused_by_its_header_alone() {
     let frame = encode_frame(FrameKind::Write, &[7; 101]);
     let header = AlignedBuf::copy_of(&frame[..HEADER_LEN]);
     assert_eq!(scan_frame(&header, 100), Err(FrameError::TooLarge { length: 101, max: 100 }));
-    assert_eq!(scan_frame(&header, 101), Ok(Scanned::Incomplete { needed: frame.len() }));
+    assert_eq!(scan_frame(&header, 101), Ok(FrameScan::Incomplete { needed: frame.len() }));
 }
 
 #[test]

@@ -62,12 +62,12 @@ fn a_ping_and_its_pong_differ_in_kind_alone() {
     let replaced = vec![Replaced { node, incarnation, generation: 1 }; NODES_MAX];
     let (number, clock) = (u64::MAX, WallTime(5));
     let ping = Ping { number, replaced, clock, wants_digest: true, digest: vec![7] };
-    let question = encode_aligned(|out| ping.encode(out));
+    let ping_frame = encode_aligned(|out| ping.encode(out));
     let answer = encode_aligned(|out| ping.encode_pong(out));
-    assert_eq!(sole_frame(&question).kind, FrameKind::Ping);
+    assert_eq!(sole_frame(&ping_frame).kind, FrameKind::Ping);
     assert_eq!(sole_frame(&answer).kind, FrameKind::Pong);
-    assert!(question.len() < PING_BODY_MAX, "however many were replaced");
-    assert_eq!(Ping::parse(&sole_frame(&question)).as_ref(), Ok(&ping));
+    assert!(ping_frame.len() < PING_BODY_MAX, "however many were replaced");
+    assert_eq!(Ping::parse(&sole_frame(&ping_frame)).as_ref(), Ok(&ping));
     assert_eq!(Ping::parse(&sole_frame(&answer)), Ok(ping));
 }
 

@@ -240,7 +240,7 @@ impl Message<'_> {
                 Fields { kind, epoch, group, name, arriving: incoming, leaving: outgoing, ..none }
             }
             Message::Census { round } => Fields { kind: Kind::Census, next: round, ..none },
-            Message::Award(ref award) => award.to_wire_fields(Kind::Award),
+            Message::Award(ref assignment) => assignment.to_wire_fields(Kind::Award),
             Message::Inventory(ref it) => Fields {
                 kind: Kind::Inventory,
                 group: it.group,

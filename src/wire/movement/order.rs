@@ -130,7 +130,7 @@ pub enum Order<'a> {
         /// The encoded keys to evict (`schema/values.md`).
         victims: &'a [u8],
     },
-    /// Adds a lane to the logs from which the group's state is built. It is alone in its entry.
+    /// Adds a lane (a further Raft log) from which the group's state is built. It is the only command in its entry.
     AddLane {
         /// The lane (additional Raft log) to add.
         lane: GroupId,
@@ -256,7 +256,7 @@ impl Order<'_> {
                 Fields { kind: Kind::Recovered, groups, ..none }
             }
             Order::Halt { round } => Fields { kind: Kind::Halt, next: round, ..none },
-            Order::Settle(ref award) => award.to_wire_fields(Kind::Settle),
+            Order::Settle(ref assignment) => assignment.to_wire_fields(Kind::Settle),
             Order::Reconcile {
                 epoch,
                 map: data,

@@ -5,8 +5,8 @@ use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, Term};
 
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
-use super::{HashMessage, PeerBody, PeerClock, PeerEntry, SharedEntry, UsersMessage, Versions};
-use crate::flat::{Field, append_flat};
+use super::{HashMessage, PeerBody, PeerClock, PeerEntry, PeerVersions, SharedEntry, UsersMessage};
+use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind, HEADER_LEN};
 use crate::generated::peer as schema;
 
@@ -26,7 +26,7 @@ pub struct PeerBatchBuilder {
     encoder: FrameEncoder,
     /// The offsets of the messages in `encoder`; empty between frames.
     messages: Vec<WIPOffset<schema::Message<'static>>>,
-    versions: Versions,
+    versions: PeerVersions,
     users_version: u64,
 }
 
@@ -49,7 +49,7 @@ impl PeerBatchBuilder {
     }
 
     /// Sets the cluster versions that later frames report.
-    pub fn set_versions(&mut self, versions: Versions) {
+    pub fn set_versions(&mut self, versions: PeerVersions) {
         self.versions = versions;
     }
 
@@ -101,8 +101,8 @@ impl PeerBatchBuilder {
                 schema::Acknowledgement::new(term.0, match_index.0, group.0, provisional, partial);
             return self.acknowledgements.push(row.0);
         }
-        let of_node = self.encode_node_message(body);
-        let (body_type, body) = of_node.unwrap_or_else(|| self.encode_body(body));
+        let node_message = self.encode_node_message(body);
+        let (body_type, body) = node_message.unwrap_or_else(|| self.encode_body(body));
         self.push_message(group, term, body_type, body);
     }
 
@@ -197,7 +197,7 @@ impl PeerBatchBuilder {
             if self.clocks.is_empty() { Field::Absent } else { Field::structs(&self.clocks) },
             if self.users_version == 0 { Field::Absent } else { Field::U64(self.users_version) },
         ];
-        append_flat(FrameKind::PeerBatch, &fields, out);
+        append_flat_frame(FrameKind::PeerBatch, &fields, out);
     }
 
     fn finish_with_tables(&mut self, out: &mut Vec<u8>) {
@@ -259,14 +259,14 @@ impl PeerBatchBuilder {
                     leader: leader.0,
                     configuration: Some(self.encoder.bytes(configuration)),
                 };
-                let told = schema::Whereabouts::create(self.encoder.body(), &args);
-                (schema::Body::Whereabouts, told.as_union_value())
+                let location = schema::Whereabouts::create(self.encoder.body(), &args);
+                (schema::Body::Whereabouts, location.as_union_value())
             }
             PeerBody::AdminRequest { request, body } => {
                 let args =
                     schema::AdminRequestArgs { request, body: Some(self.encoder.bytes(body)) };
-                let asked = schema::AdminRequest::create(self.encoder.body(), &args);
-                (schema::Body::AdminRequest, asked.as_union_value())
+                let admin = schema::AdminRequest::create(self.encoder.body(), &args);
+                (schema::Body::AdminRequest, admin.as_union_value())
             }
             PeerBody::AdminReply { request, body } => {
                 let args = schema::AdminReplyArgs { request, body: Some(self.encoder.bytes(body)) };
@@ -282,8 +282,8 @@ impl PeerBatchBuilder {
             PeerBody::Room(message) => {
                 let ranks = message.ranks().map(|ranks| self.encoder.bytes(ranks));
                 let args = schema::RoomArgs { ranks, ..message.schema_args() };
-                let said = schema::Room::create(self.encoder.body(), &args);
-                (schema::Body::Room, said.as_union_value())
+                let room = schema::Room::create(self.encoder.body(), &args);
+                (schema::Body::Room, room.as_union_value())
             }
             PeerBody::PubSub(body) => {
                 let args = schema::PubSubArgs { body: Some(self.encoder.bytes(body)) };
@@ -298,8 +298,8 @@ impl PeerBatchBuilder {
             PeerBody::Movement { body, sender, sent } => {
                 let body = Some(self.encoder.bytes(body));
                 let args = schema::MovementArgs { body, sender: sender.0, sent };
-                let said = schema::Movement::create(self.encoder.body(), &args);
-                (schema::Body::Movement, said.as_union_value())
+                let room = schema::Movement::create(self.encoder.body(), &args);
+                (schema::Body::Movement, room.as_union_value())
             }
             PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
                 let (index, term, data) = (index.0, term.0, Some(self.encoder.bytes(data)));
@@ -342,8 +342,8 @@ impl PeerBatchBuilder {
             }
             PeerBody::State(message) => {
                 let args = state_args(message);
-                let said = schema::State::create(self.encoder.body(), &args);
-                (schema::Body::State, said.as_union_value())
+                let table = schema::State::create(self.encoder.body(), &args);
+                (schema::Body::State, table.as_union_value())
             }
             _ => return None,
         })

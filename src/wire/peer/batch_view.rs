@@ -4,7 +4,9 @@ use flatbuffers::{ForwardsUOffset, Vector, VectorIter};
 use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
 use super::packed::{ClockRow, PackedMessages};
-use super::{HashMessage, PeerBody, PeerClock, PeerMessage, PeerRefusal, UsersMessage, Versions};
+use super::{
+    HashMessage, PeerBody, PeerClock, PeerMessage, PeerRefusal, PeerVersions, UsersMessage,
+};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::flat::FlatTable;
@@ -20,7 +22,7 @@ pub struct PeerBatchView<'a> {
     packed: PackedMessages<'a>,
     /// The messages other than appends and acknowledgements, if any.
     tables: Option<TableVector<'a, schema::Message<'a>>>,
-    versions: Versions,
+    versions: PeerVersions,
     users_version: u64,
     clocks: &'a [ClockRow],
 }
@@ -37,7 +39,7 @@ impl<'a> PeerBatchView<'a> {
     }
 
     /// Returns the cluster versions that the sender reports.
-    pub const fn versions(&self) -> Versions {
+    pub const fn versions(&self) -> PeerVersions {
         self.versions
     }
 
@@ -95,7 +97,7 @@ pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, Wire
     let packed = PackedMessages::parse(&batch)?;
     // Releases that know only cluster version 1 omit the version fields, which then read as 0.
     let version = |field| batch.u8(field).map(|it| ClusterVersion(it).max(ClusterVersion::FIRST));
-    let versions = Versions {
+    let versions = PeerVersions {
         newest: version(schema::PeerBatch::VT_KNOWS)?,
         in_force: version(schema::PeerBatch::VT_IN_FORCE)?,
     };
@@ -153,8 +155,11 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             }
         }
         schema::Body::Heartbeat => {
-            let beat = message.body_as_heartbeat().expect(MISSING_BODY_PANIC);
-            PeerBody::Heartbeat { commit_index: Index(beat.commit_index()), round: beat.round() }
+            let heartbeat = message.body_as_heartbeat().expect(MISSING_BODY_PANIC);
+            PeerBody::Heartbeat {
+                commit_index: Index(heartbeat.commit_index()),
+                round: heartbeat.round(),
+            }
         }
         schema::Body::HeartbeatResponse => {
             let response = message.body_as_heartbeat_response().expect(MISSING_BODY_PANIC);
@@ -210,15 +215,15 @@ fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             }
         }
         schema::Body::Whereabouts => {
-            let told = message.body_as_whereabouts().expect(MISSING_BODY_PANIC);
-            let committed = (Term(told.committed_term()), Index(told.committed_index()));
+            let location = message.body_as_whereabouts().expect(MISSING_BODY_PANIC);
+            let committed = (Term(location.committed_term()), Index(location.committed_index()));
             let (leader, configuration) =
-                (NodeId(told.leader()), bytes_or_empty(told.configuration()));
+                (NodeId(location.leader()), bytes_or_empty(location.configuration()));
             PeerBody::Whereabouts { committed, leader, configuration }
         }
         schema::Body::AdminRequest => {
-            let asked = message.body_as_admin_request().expect(MISSING_BODY_PANIC);
-            PeerBody::AdminRequest { request: asked.request(), body: bytes_or_empty(asked.body()) }
+            let admin = message.body_as_admin_request().expect(MISSING_BODY_PANIC);
+            PeerBody::AdminRequest { request: admin.request(), body: bytes_or_empty(admin.body()) }
         }
         schema::Body::AdminReply => {
             let reply = message.body_as_admin_reply().expect(MISSING_BODY_PANIC);
@@ -238,9 +243,9 @@ fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             PeerBody::Map { epoch: map.epoch(), body: bytes_or_empty(map.body()) }
         }
         schema::Body::Movement => {
-            let said = message.body_as_movement().expect(MISSING_BODY_PANIC);
-            let (sender, sent) = (GroupId(said.sender()), said.sent());
-            PeerBody::Movement { body: bytes_or_empty(said.body()), sender, sent }
+            let movement = message.body_as_movement().expect(MISSING_BODY_PANIC);
+            let (sender, sent) = (GroupId(movement.sender()), movement.sent());
+            PeerBody::Movement { body: bytes_or_empty(movement.body()), sender, sent }
         }
         schema::Body::Room => {
             super::MemoryMessage::decode(&message.body_as_room().expect(MISSING_BODY_PANIC))
@@ -261,10 +266,10 @@ fn parse_survey_response<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<
     }
 }
 
-fn parse_state<'a>(said: &schema::State<'_>) -> PeerBody<'a> {
+fn parse_state<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
     use schema::StateTopic as Topic;
-    let (index, hash) = (Index(said.index()), said.hash());
-    PeerBody::State(match said.topic() {
+    let (index, hash) = (Index(table.index()), table.hash());
+    PeerBody::State(match table.topic() {
         Topic::Ask => HashMessage::Ask { index },
         Topic::Answer => HashMessage::Answer { index, hash },
         Topic::Quarantined => HashMessage::Quarantined { index },

@@ -2,7 +2,7 @@ use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, ENTRY_BYTES_MAX, PEER_FRAME_BO
 
 use super::*;
 use crate::WireError;
-use crate::flat::{Field, append_flat};
+use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind};
 use crate::generated::peer as schema;
 use crate::tests::{APPEND_HEAD, encode_aligned, sample_bodies, sole_frame};
@@ -160,7 +160,7 @@ fn proposals_that_share_a_payload_are_refused() {
 
 #[test]
 fn entries_that_do_not_add_up_are_refused() {
-    let refusal = |counts: &[u32], lengths: &[u32], payloads: &[u8]| {
+    let error_of = |counts: &[u32], lengths: &[u32], payloads: &[u8]| {
         let appends: Vec<_> =
             counts.iter().map(|&count| schema::Entries::new(1, 2, 1, 2, 7, count).0).collect();
         let entries: Vec<_> =
@@ -171,13 +171,13 @@ fn entries_that_do_not_add_up_are_refused() {
             Field::structs(&entries),
             Field::bytes(payloads),
         ];
-        let frame = encode_aligned(|out| append_flat(FrameKind::PeerBatch, &fields, out));
+        let frame = encode_aligned(|out| append_flat_frame(FrameKind::PeerBatch, &fields, out));
         parse_peer_batch(&sole_frame(&frame)).err()
     };
-    assert_eq!(refusal(&[1, 0, 2], &[2, 0, 1], b"abc"), None);
-    assert!(matches!(refusal(&[1, 0], &[2, 1], b"abc"), Some(WireError::Malformed(_))));
-    assert!(matches!(refusal(&[u32::MAX; 3], &[1], b"a"), Some(WireError::Malformed(_))));
-    let error = refusal(&[2], &[2, u32::MAX], b"abc");
+    assert_eq!(error_of(&[1, 0, 2], &[2, 0, 1], b"abc"), None);
+    assert!(matches!(error_of(&[1, 0], &[2, 1], b"abc"), Some(WireError::Malformed(_))));
+    assert!(matches!(error_of(&[u32::MAX; 3], &[1], b"a"), Some(WireError::Malformed(_))));
+    let error = error_of(&[2], &[2, u32::MAX], b"abc");
     assert_eq!(error, Some(WireError::DataLength { claimed: 2 + u32::MAX as usize, present: 3 }));
 }
 

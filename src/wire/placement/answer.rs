@@ -37,14 +37,14 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
     let address = if let Refusal::AddressTaken { address, .. } = refusal { address } else { "" };
     let address = Some(body.create_string(address));
     let plain = |refusal| AnswerArgs { refusal, address, ..AnswerArgs::default() };
-    let of_group = |code, GroupId(group)| AnswerArgs { group, ..plain(code) };
-    let of_node = |code, NodeId(node)| AnswerArgs { node, ..plain(code) };
+    let with_group = |code, GroupId(group)| AnswerArgs { group, ..plain(code) };
+    let with_node = |code, NodeId(node)| AnswerArgs { node, ..plain(code) };
     match *refusal {
         Refusal::NoChange => plain(Code::NoChange),
         Refusal::MetaGroup => plain(Code::MetaGroup),
-        Refusal::UnknownGroup(group) => of_group(Code::UnknownGroup, group),
-        Refusal::GroupLeaving(group) => of_group(Code::Leaving, group),
-        Refusal::NotLeaving(group) => of_group(Code::NotLeaving, group),
+        Refusal::UnknownGroup(group) => with_group(Code::UnknownGroup, group),
+        Refusal::GroupLeaving(group) => with_group(Code::Leaving, group),
+        Refusal::NotLeaving(group) => with_group(Code::NotLeaving, group),
         Refusal::LastGroup => plain(Code::LastGroup),
         Refusal::TooManyGroups => plain(Code::TooManyGroups),
         Refusal::TooManyLanes { lanes, replicas } => AnswerArgs {
@@ -52,12 +52,12 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
             left: saturating_u32(replicas),
             ..plain(Code::TooManyLanes)
         },
-        Refusal::Replicas { replicas, nodes } => AnswerArgs {
+        Refusal::InvalidReplicaCount { replicas, nodes } => AnswerArgs {
             count: saturating_u32(replicas),
             left: saturating_u32(nodes),
             ..plain(Code::Replicas)
         },
-        Refusal::UnknownNode(node) => of_node(Code::UnknownNode, node),
+        Refusal::UnknownNode(node) => with_node(Code::UnknownNode, node),
         Refusal::TooManyNodes => plain(Code::TooManyNodes),
         Refusal::Recovering => plain(Code::Recovering),
         Refusal::ZeroNode => plain(Code::ZeroNode),
@@ -66,14 +66,14 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
         }
         Refusal::AddressTaken { node, ref address } => {
             assert!(address.len() <= ADDRESS_MAX, "{} bytes were refused", address.len());
-            of_node(Code::AddressTaken, node)
+            with_node(Code::AddressTaken, node)
         }
         Refusal::TooFewNodes { group, replicas, left } => AnswerArgs {
             count: saturating_u32(replicas),
             left: saturating_u32(left),
-            ..of_group(Code::TooFewNodes, group)
+            ..with_group(Code::TooFewNodes, group)
         },
-        Refusal::NotDrained(node) => of_node(Code::NotDrained, node),
+        Refusal::NotDrained(node) => with_node(Code::NotDrained, node),
     }
 }
 
@@ -95,7 +95,7 @@ fn read_refusal(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
         Code::LastGroup => Refusal::LastGroup,
         Code::TooManyGroups => Refusal::TooManyGroups,
         Code::TooManyLanes => Refusal::TooManyLanes { lanes: count, replicas: left },
-        Code::Replicas => Refusal::Replicas { replicas: count, nodes: left },
+        Code::Replicas => Refusal::InvalidReplicaCount { replicas: count, nodes: left },
         Code::UnknownNode => Refusal::UnknownNode(node),
         Code::TooManyNodes => Refusal::TooManyNodes,
         Code::Recovering => Refusal::Recovering,

@@ -170,11 +170,11 @@ pub(super) fn parse_step(step: &schema::Step<'_>) -> Result<Step, WireError> {
     check_count("runs of slots", step.slots().map_or(0, |it| it.len()), SLOTS_MAX)?;
     let action = match step.kind() {
         Kind::Place => {
-            let place = |it: schema::SetMembers<'_>| {
+            let placement = |it: schema::SetMembers<'_>| {
                 Ok((GroupId(it.group()), node_ids_of(Some(it.members()))?))
             };
             let groups: Result<_, WireError> =
-                step.groups().into_iter().flatten().map(place).collect();
+                step.groups().into_iter().flatten().map(placement).collect();
             Action::Place { groups: groups?, lost_nodes: nodes }
         }
         Kind::Welcome => Action::ReinstateNode(node),

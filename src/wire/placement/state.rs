@@ -144,15 +144,15 @@ fn parse_change(change: schema::Change<'_>) -> Result<Change, WireError> {
 
 fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
     let plain = |reason| ChangeArgs { reason, ..ChangeArgs::default() };
-    let of_group = |code, GroupId(group)| ChangeArgs { group, ..plain(code) };
-    let of_node = |code, NodeId(node)| ChangeArgs { node, ..plain(code) };
+    let with_group = |code, GroupId(group)| ChangeArgs { group, ..plain(code) };
+    let with_node = |code, NodeId(node)| ChangeArgs { node, ..plain(code) };
     match *reason {
         Reason::Join { groups } => ChangeArgs { count: groups, ..plain(Code::Join) },
         Reason::Leave { ref groups } => ChangeArgs {
             left: build_unless_empty(groups, body, build_group_ids),
             ..plain(Code::Leave)
         },
-        Reason::Move { slots, to } => ChangeArgs { count: slots, ..of_group(Code::Move, to) },
+        Reason::Move { slots, to } => ChangeArgs { count: slots, ..with_group(Code::Move, to) },
         Reason::Recover(LostSlots { ref maybe_stale, ref emptied_slots, ref partly_applied }) => {
             ChangeArgs {
                 doubted: build_unless_empty(maybe_stale, body, build_ranges),
@@ -170,14 +170,14 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
         Reason::Step(ref words) => {
             ChangeArgs { words: Some(body.create_string(words)), ..plain(Code::Step) }
         }
-        Reason::AddNode(node) => of_node(Code::AddNode, node),
-        Reason::Drain(node) => of_node(Code::Drain, node),
-        Reason::Undrain(node) => of_node(Code::Undrain, node),
-        Reason::RemoveNode(node) => of_node(Code::RemoveNode, node),
-        Reason::Forget(group) => of_group(Code::Forget, group),
-        Reason::SetMembers(group) => of_group(Code::SetMembers, group),
+        Reason::AddNode(node) => with_node(Code::AddNode, node),
+        Reason::Drain(node) => with_node(Code::Drain, node),
+        Reason::Undrain(node) => with_node(Code::Undrain, node),
+        Reason::RemoveNode(node) => with_node(Code::RemoveNode, node),
+        Reason::Forget(group) => with_group(Code::Forget, group),
+        Reason::SetMembers(group) => with_group(Code::SetMembers, group),
         Reason::SetLeader { group, leader } => {
-            ChangeArgs { node: leader.0, ..of_group(Code::SetLeader, group) }
+            ChangeArgs { node: leader.0, ..with_group(Code::SetLeader, group) }
         }
     }
 }

@@ -221,8 +221,8 @@ fn exceeded_limits_are_named_in_the_error() {
     let long = Node { client_address: "h".repeat(263), ..sample_node(1) };
     let decoded = round_trip(&Command::AddNode(long));
     assert_eq!(decoded, Err(MapBytesError::Wire(WireError::LongAddress { length: 263 })));
-    let crowded = Map { nodes: vec![sample_node(1); 257], ..sample_map() };
-    assert_eq!(decode_map_parts(&encode_map_parts(&crowded)), Err(too_many("nodes", 257, 256)));
+    let oversized = Map { nodes: vec![sample_node(1); 257], ..sample_map() };
+    assert_eq!(decode_map_parts(&encode_map_parts(&oversized)), Err(too_many("nodes", 257, 256)));
     let split = Map { groups: vec![sample_group(1); 16_385], ..sample_map() };
     let decoded = decode_map_parts(&encode_map_parts(&split));
     assert_eq!(decoded, Err(too_many("groups", 16_385, 16_384)));

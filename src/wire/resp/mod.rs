@@ -9,11 +9,11 @@
 //! the texts of errors.
 
 mod inline;
-mod passing;
 mod request;
+mod streaming;
 
-pub use passing::{Chunk, StreamingParser};
 pub use request::{Limits, ParseStep, ProtocolError, RequestParser};
+pub use streaming::{Chunk, StreamingParser};
 pub use sunstar_base::resp::{
     Line, Protocol, ReadError, Reader, Token, Writer, convert, elements_of,
 };

@@ -6,7 +6,7 @@ use sunstar_base::decimal;
 use sunstar_base::limits::LONG_CALL_MAX;
 
 use super::inline::split_line;
-use super::passing::StreamingParser;
+use super::streaming::StreamingParser;
 
 /// The maximum size of an inline command or a length line.
 const LINE_MAX: usize = 64 << 10;
@@ -110,11 +110,11 @@ impl RequestParser {
     /// with [`ProtocolError::InvalidLength`]. Returns `None` if the command's end cannot be found.
     pub fn stream_rest(&self) -> Option<(usize, StreamingParser)> {
         let missing = self.remaining_arguments.filter(|_| !self.is_complete && !self.is_inline)?;
-        let passing = match self.argument_length {
+        let stream = match self.argument_length {
             Some(length) => StreamingParser::new(missing - 1, length + 2),
             None => StreamingParser::new(missing, 0),
         };
-        Some((self.position, passing))
+        Some((self.position, stream))
     }
 
     /// Whether there is nothing to execute.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use sunstar::base::AlignedBuf;
 use sunstar::base::limits::CLIENT_FRAME_BODY_MAX;
-use sunstar::wire::frame::{FrameKind, Scanned, scan_frame};
+use sunstar::wire::frame::{FrameKind, FrameScan, scan_frame};
 use sunstar_testbed::proxy::{self, Proxy};
 
 /// Which replies are lost, and how many were.
@@ -64,7 +64,7 @@ fn pass_replies(mut node: &TcpStream, mut client: &TcpStream, losses: &Losses) -
         let mut is_cut = false;
         while !is_cut {
             let scanned = scan_frame(&received.as_slice()[taken..], CLIENT_FRAME_BODY_MAX);
-            let Scanned::Frame(frame) = scanned.expect("the server sends frames") else { break };
+            let FrameScan::Frame(frame) = scanned.expect("the server sends frames") else { break };
             taken += frame.bytes.len();
             match (frame.kind == FrameKind::Reply).then(|| losses.count_reply()).flatten() {
                 None => passed.extend_from_slice(frame.bytes),

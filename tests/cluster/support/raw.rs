@@ -9,7 +9,7 @@ use sunstar::wire::client::{
     Operation, OperationKind, Outcome, ReplyView, RequestBuilder, Status, encode_map_request,
     encode_open_session, parse_reply,
 };
-use sunstar::wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan_frame};
+use sunstar::wire::frame::{Frame, FrameKind, FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar::wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_testbed::wait::TIMEOUT;
@@ -190,7 +190,7 @@ impl RawConnection {
     fn try_receive<T>(&mut self, read: impl FnOnce(&Frame<'_>) -> T) -> io::Result<T> {
         loop {
             let scanned = scan_frame(self.received.as_slice(), CLIENT_FRAME_BODY_MAX);
-            if let Scanned::Frame(frame) = scanned.expect("the server sends frames") {
+            if let FrameScan::Frame(frame) = scanned.expect("the server sends frames") {
                 let value = read(&frame);
                 let length = frame.bytes.len();
                 self.received.consume(length);

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use sunstar::acl::{Acl, Edit, Editor, EditorOutput, LoginPolicy};
+use sunstar::acl::{Acl, Edit, EditorOutput, LoginPolicy, UsersEditor};
 use sunstar::base::settings::ClusterSettings;
 use sunstar::base::{Freshness, NodeId, UserTable};
 use sunstar::reactor::{AdminOutcome, Input, MasterRequest};
@@ -14,7 +14,7 @@ use super::Door;
 /// What stands between a gateway and its node's table. It ends with the gateway.
 pub(super) struct Keeper {
     guard: Rc<RefCell<Acl>>,
-    pub(super) editor: Editor<u64>,
+    pub(super) editor: UsersEditor<u64>,
     /// It hears of no newer table.
     lags: bool,
 }
@@ -22,7 +22,7 @@ pub(super) struct Keeper {
 impl Default for Keeper {
     fn default() -> Self {
         let guard = Rc::new(Acl::new(LoginPolicy::default(), Freshness::Current).into());
-        Self { guard, editor: Editor::new(acl_lookup, [7; 32]), lags: false }
+        Self { guard, editor: UsersEditor::new(acl_lookup, [7; 32]), lags: false }
     }
 }
 
@@ -51,7 +51,7 @@ impl Door {
         let known = keeper.guard.borrow().users().version();
         let newer = self.cluster.users.get(&at).filter(|it| it.0.version > known);
         if let Some((table, _)) = newer.filter(|_| !keeper.lags) {
-            keeper.guard.borrow_mut().update(table, Freshness::Current);
+            keeper.guard.borrow_mut().update_users(table, Freshness::Current);
             self.at(at).set_acl(&keeper.guard);
         }
         if let Some(settings) = self.at(at).unstored_settings() {
@@ -71,7 +71,7 @@ impl Door {
                         .step(at, Input::AskMaster { ticket: at.0 << 32 | attempt, request });
                 }
                 EditorOutput::Answer(ticket, answer) => {
-                    self.at(at).users_edited(ticket, answer, now);
+                    self.at(at).on_users_edited(ticket, answer, now);
                 }
             }
         }

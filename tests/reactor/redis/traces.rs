@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use expect_test::expect_file;
 use sunstar::base::call::arguments_of;
 use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, GroupId, Slot};
-use sunstar::wire::client::{ORDERED, Operation, OperationKind, Request, parse_request};
+use sunstar::wire::client::{FLAG_ORDERED, Operation, OperationKind, Request, parse_request};
 use sunstar::wire::frame::{FrameKind, trusted_frames};
 
 use crate::front_door::Door;
@@ -127,7 +127,7 @@ fn frames_in(bytes: &[u8]) -> Vec<String> {
 }
 
 fn show_operation(operation: &Operation<'_>) -> String {
-    let chained = if operation.flags & ORDERED == 0 { "" } else { "then " };
+    let chained = if operation.flags & FLAG_ORDERED == 0 { "" } else { "then " };
     match operation.kind {
         OperationKind::Call => format!("{chained}{}", show_call(operation.value)),
         kind => format!("{chained}{kind:?} {}", show_word(operation.key)),

@@ -14,7 +14,7 @@ use sunstar_wire::client::{
     Answer, FLAG_EXPECT_ABSENT, Operation, OperationKind, Outcome as Fate, ReplyBuilder, ReplyHead,
     Request, Status, WriteBatch, parse_request,
 };
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan_frame};
+use sunstar_wire::frame::{Frame, FrameKind, FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 use sunstar_wire::resp::{Protocol, Writer};
@@ -200,7 +200,7 @@ impl FakeCluster {
         state.input.extend_from_slice(bytes);
         let mut input = std::mem::take(&mut state.input);
         let mut taken = 0;
-        while let Scanned::Frame(frame) = scan_frame(&input[taken..], CLIENT_FRAME_BODY_MAX)
+        while let FrameScan::Frame(frame) = scan_frame(&input[taken..], CLIENT_FRAME_BODY_MAX)
             .expect("the client's frames are sound")
         {
             taken += frame.bytes.len();

@@ -13,7 +13,9 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
-use sunstar_history::{CHECKS, Finding, History, Params, Record, RecordsByKey, Writer, generate};
+use sunstar_history::{
+    CHECKS, CheckReport, History, HistoryParams, Record, RecordsByKey, Writer, generate,
+};
 
 use crate::input::Input;
 use crate::watch::Watch;
@@ -150,7 +152,7 @@ fn write_transactions(
 }
 
 fn write_random(arguments: &Arguments, operations: usize) -> Result<(), String> {
-    let shape = Params {
+    let shape = HistoryParams {
         operations,
         key_count: arguments.keys.max(1),
         client_count: arguments.clients.max(1),
@@ -241,14 +243,14 @@ struct ReportedCheck {
 }
 
 impl ReportedCheck {
-    fn new(finding: &Finding, seconds: f64) -> Self {
+    fn new(finding: &CheckReport, seconds: f64) -> Self {
         let unfinished = finding.unfinished_keys.iter().map(|key| key.escape_ascii().to_string());
         Self {
             check: finding.name,
             ok: finding.is_clean(),
             seconds,
             checked: finding.checked,
-            undecided: finding.undecided,
+            undecided: finding.undecided_answers,
             unfinished_keys: unfinished.collect(),
             contradictions: finding.contradictions.iter().map(ToString::to_string).collect(),
             text: finding.to_string(),

@@ -35,7 +35,7 @@ pub(super) fn stranger(input: &[u8]) {
     assert!(before_quit.all(|line| line.starts_with('-') || line == "+RESET"), "{replies}");
 }
 
-fn gateway(first_password: Option<Digest>) -> Gateway {
+fn gateway(initial_password: Option<Digest>) -> Gateway {
     let settings = Settings {
         core: 0,
         smp: 1,
@@ -59,7 +59,7 @@ fn gateway(first_password: Option<Digest>) -> Gateway {
         settings,
         View { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats },
     );
-    let policy = LoginPolicy { first_password, ..LoginPolicy::default() };
+    let policy = LoginPolicy { initial_password, ..LoginPolicy::default() };
     gateway.set_acl(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));
     gateway
 }

@@ -9,7 +9,7 @@ use sunstar::wire::client::{
     Status, encode_close_session, encode_map_request, encode_open_session, parse_reply,
     parse_request, peek_route,
 };
-use sunstar::wire::frame::{Frame, FrameKind, HEADER_LEN, Scanned, append_frame, scan_frame};
+use sunstar::wire::frame::{Frame, FrameKind, FrameScan, HEADER_LEN, append_frame, scan_frame};
 use sunstar::wire::handshake::{ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, Ping};
 use sunstar::wire::map::{SlotRun, parse_map_reply};
 use sunstar::wire::movement::{Message, Order, parse_message, parse_order};
@@ -81,7 +81,7 @@ pub(super) fn control(input: &[u8]) {
 
 fn as_written<T>(frame: &[u8], look: impl FnOnce(&Frame<'_>) -> T) -> T {
     match scan_frame(&AlignedBuf::copy_of(frame), PEER_FRAME_BODY_MAX) {
-        Ok(Scanned::Frame(frame)) => look(&frame),
+        Ok(FrameScan::Frame(frame)) => look(&frame),
         other => panic!("a frame of our own making is {other:?}"),
     }
 }
@@ -89,7 +89,7 @@ fn as_written<T>(frame: &[u8], look: impl FnOnce(&Frame<'_>) -> T) -> T {
 /// Scans the input itself, then a frame made of it: its first byte is the kind, the rest the body.
 fn as_received(input: &[u8], body_max: usize, look: impl Fn(&Frame<'_>)) {
     let aligned = AlignedBuf::copy_of(input);
-    if let Ok(Scanned::Frame(frame)) = scan_frame(&aligned, body_max) {
+    if let Ok(FrameScan::Frame(frame)) = scan_frame(&aligned, body_max) {
         assert!(frame.bytes.len() <= input.len());
         look(&frame);
     }
@@ -99,7 +99,7 @@ fn as_received(input: &[u8], body_max: usize, look: impl Fn(&Frame<'_>)) {
     append_frame(kind, body, &mut bytes);
     let aligned = AlignedBuf::copy_of(&bytes);
     match scan_frame(&aligned, body_max) {
-        Ok(Scanned::Frame(frame)) => {
+        Ok(FrameScan::Frame(frame)) => {
             assert_eq!((frame.kind, frame.body), (kind, body));
             look(&frame);
         }

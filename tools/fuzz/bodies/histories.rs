@@ -1,7 +1,7 @@
 //! Histories of clients: the file, and the checks of whatever was in it.
 
 use sunstar::history::{
-    History, Outcome, Params, Place, RecordsByKey, Writer, check_appends, check_counters,
+    History, HistoryParams, Outcome, Place, RecordsByKey, Writer, check_appends, check_counters,
     check_order, check_replay, check_search, generate,
 };
 
@@ -26,7 +26,7 @@ pub(super) fn read(input: &[u8]) {
         let _ = finding.to_string();
     }
     // What has an order of places has an order.
-    let decided = replay.undecided == 0 && search.unfinished_keys.is_empty();
+    let decided = replay.undecided_answers == 0 && search.unfinished_keys.is_empty();
     if decided && order.is_clean() && replay.is_clean() {
         assert!(search.is_clean(), "{search}");
     }
@@ -41,7 +41,7 @@ fn written(history: &History) -> Vec<u8> {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let shape = |seed| Params {
+    let shape = |seed| HistoryParams {
         operations: 12,
         key_count: 3,
         client_count: 3,

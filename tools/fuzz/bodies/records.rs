@@ -6,7 +6,7 @@ use sunstar::merge::Cut;
 use sunstar::raft::Configuration;
 use sunstar::wal::MapFile;
 use sunstar::wire::backup::{FetchReply, PinInfo};
-use sunstar::wire::pubsub::{Answer, Batch, BatchId, Kind, Notifications, Packet, Request};
+use sunstar::wire::pubsub::{Batch, BatchId, Kind, Notifications, Packet, PubSubReply, Request};
 
 /// What is accepted is the same when written and read again.
 pub(super) fn read(input: &[u8]) {
@@ -50,12 +50,13 @@ pub(super) fn read(input: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let (id, mut batch) = (BatchId { run_id: 1, number: 2 }, Batch::default());
     batch.push(Request::Publish(Kind::Shard, b"news", b"message"));
-    batch.push(Request::List(Kind::Pattern, b"*"));
+    batch.push(Request::ListChannels(Kind::Pattern, b"*"));
     batch.push(Request::Configure(Notifications::default()));
     batch.push(Request::MessagesLost(Micros(5)));
     batch.push(Request::Begin(BatchId { run_id: 3, number: 4 }, Kind::Channel, b"news", 2 << 20));
     batch.push(Request::Chunk(BatchId { run_id: 3, number: 4 }, 0, b"bytes"));
-    let answer = Answer { count: 2, names: [b"news".to_vec()].into(), is_partial: false };
+    let answer =
+        PubSubReply { match_count: 2, names: [b"news".to_vec()].into(), is_partial: false };
     let served_slots = Slot::all().step_by(5_000).zip(-1..).collect();
     let mut configuration = Configuration::new((1..=3).map(NodeId));
     configuration.learners.push(NodeId(4));

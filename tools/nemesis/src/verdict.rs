@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
-use sunstar_history::{CHECKS, Check, History, RecordsByKey};
+use sunstar_history::{CHECKS, CheckFn, History, RecordsByKey};
 use sunstar_serial::Verdict;
 use sunstar_testbed::status::SHARD_MASTER;
 
@@ -53,14 +53,14 @@ pub(crate) fn check_history(path: &Path, epochs: &Epochs, pace: &Pace) -> Result
     let history = History::read(file);
     let history = history.map_err(|error| Trouble::broken(format!("the history: {error}")))?;
     let keys = RecordsByKey::from_records(&history.records);
-    let check = |check: &Check| {
+    let check = |check: &CheckFn| {
         let start = pace.now();
         let finding = check(&keys);
         Checked {
             check: finding.name,
             ok: finding.is_clean(),
             answers: finding.checked,
-            undecided: finding.undecided,
+            undecided: finding.undecided_answers,
             seconds: pace.now().saturating_sub(start).as_secs_f64(),
             text: finding.to_string(),
         }

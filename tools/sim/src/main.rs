@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::Parser;
-use sunstar_simulation::{self as sim, Limits, Monitor, Report, RunUpdate, shrink};
+use sunstar_simulation::{self as sim, Limits, Report, RunMonitor, RunUpdate, shrink};
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -114,7 +114,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
                 println!("{line}");
             }
         };
-        sim::run(seed, &limits, &mut Monitor { trace: true, on_update })
+        sim::run(seed, &limits, &mut RunMonitor { trace: true, on_update })
     } else {
         let order = Order { seed, limits: limits.clone(), twice: !arguments.once };
         Worker::new().run(&order).map_err(|error| error.to_string())?

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::planted;
-use sunstar_simulation::{FaultKind, Limits, Report, has_cross_group_txns};
+use sunstar_simulation::{LastingFault, Limits, Report, has_cross_group_txns};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -173,14 +173,16 @@ const ACROSS_GROUPS: &[&str] = &[
 ];
 
 /// The lasting fault under which a mistake shows, if no storm shows it.
-fn siege(name: &str) -> Option<FaultKind> {
+fn siege(name: &str) -> Option<LastingFault> {
     Some(match name {
-        "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => FaultKind::Link,
-        "FrozenAwaitsMemory" | "DueKeysPileUp" => FaultKind::Memory,
-        "FreezesForFullDisk" | "FullOwnerHidesSlots" => FaultKind::Disk,
-        "EpochsOneByOne" | "NothingOffered" => FaultKind::Laggard,
+        "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => {
+            LastingFault::Link
+        }
+        "FrozenAwaitsMemory" | "DueKeysPileUp" => LastingFault::Memory,
+        "FreezesForFullDisk" | "FullOwnerHidesSlots" => LastingFault::Disk,
+        "EpochsOneByOne" | "NothingOffered" => LastingFault::Laggard,
         "StampsWallClock" | "OutageSetsClock" | "SlotSetsClock" | "ReadsWhatIsDue" => {
-            FaultKind::Clocks
+            LastingFault::Clocks
         }
         _ => return None,
     })

@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sunstar::base::Micros;
-use sunstar_simulation::{self as sim, Failure, Limits, Monitor, Report, RunUpdate};
+use sunstar_simulation::{self as sim, Failure, Limits, Report, RunMonitor, RunUpdate};
 
 /// What is asked of a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ fn run(order: &Order) -> Report {
             AT.store(at.0, Relaxed);
         }
     };
-    let report = sim::run(order.seed, &order.limits, &mut Monitor { trace: false, on_update });
+    let report = sim::run(order.seed, &order.limits, &mut RunMonitor { trace: false, on_update });
     BEGUN.store(0, Relaxed);
     report
 }

@@ -95,9 +95,12 @@ impl Decode for EntryId {
 
 impl Decode for Entry {
     fn decode(reply: Reply) -> Option<Self> {
-        let (id, texts): (_, Vec<Vec<u8>>) = Decode::decode(reply)?;
-        let mut texts = texts.into_iter();
-        Some(Self { id, fields: std::iter::from_fn(|| texts.next().zip(texts.next())).collect() })
+        let (id, strings): (_, Vec<Vec<u8>>) = Decode::decode(reply)?;
+        let mut strings = strings.into_iter();
+        Some(Self {
+            id,
+            fields: std::iter::from_fn(|| strings.next().zip(strings.next())).collect(),
+        })
     }
 }
 
@@ -115,9 +118,9 @@ impl Decode for Pending {
 
 impl Decode for Claimed {
     fn decode(reply: Reply) -> Option<Self> {
-        let [next, entries, gone] = fixed_array(reply)?;
+        let [next, entries, deleted] = fixed_array(reply)?;
         let next = Some(EntryId::decode(next)?).filter(|&id| id != EntryId::ZERO);
-        Some(Self { next, entries: Vec::decode(entries)?, gone: Vec::decode(gone)? })
+        Some(Self { next, entries: Vec::decode(entries)?, gone: Vec::decode(deleted)? })
     }
 }
 

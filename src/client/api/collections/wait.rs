@@ -1,4 +1,4 @@
-//! The steps by which a client waits for an element (`schema/collections.md`). Other requests take one step.
+//! The protocol by which a blocking request waits for an element (`schema/collections.md`). Others need one call.
 
 use sunstar_base::Micros;
 use sunstar_base::call::call_of;
@@ -44,8 +44,8 @@ impl BlockingWait {
                 Ok(None)
             }
             // The rejected step had no effect, so it is retried.
-            Err(ClientError::Rejected(why))
-                if why.is_outage() && self.timeout > self.step_timeout =>
+            Err(ClientError::Rejected(reason))
+                if reason.is_outage() && self.timeout > self.step_timeout =>
             {
                 self.timeout.0 -= self.step_timeout.0;
                 Ok(None)

@@ -57,21 +57,25 @@ impl Attempt {
 
     /// Returns one `UNWATCH` per slot, to release the watch marks that this attempt set on absent keys.
     pub(crate) fn unwatch_calls(&self) -> impl Iterator<Item = Call> {
-        self.watched.iter().filter(|(_, signs)| watches_absent_key(signs)).map(|(&slot, signs)| {
-            let pairs = key_version_pairs(signs).flatten();
-            let bytes = call_of([&b"UNWATCH"[..]].into_iter().chain(pairs));
-            Call { slot, bytes, read_only: false }
-        })
+        self.watched.iter().filter(|(_, versions)| watches_absent_key(versions)).map(
+            |(&slot, versions)| {
+                let pairs = key_version_pairs(versions).flatten();
+                let bytes = call_of([&b"UNWATCH"[..]].into_iter().chain(pairs));
+                Call { slot, bytes, read_only: false }
+            },
+        )
     }
 }
 
 /// Returns whether any watched key was absent, and so got a marker record. Its version then has a `.position` suffix.
-pub(super) fn watches_absent_key(signs: &KeyVersions) -> bool {
-    signs.values().any(|sign| sign.contains(&b'.'))
+pub(super) fn watches_absent_key(versions: &KeyVersions) -> bool {
+    versions.values().any(|version| version.contains(&b'.'))
 }
 
-pub(super) fn key_version_pairs(signs: &KeyVersions) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
-    signs.iter().map(|(key, sign)| [&key[..], sign])
+pub(super) fn key_version_pairs(
+    versions: &KeyVersions,
+) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
+    versions.iter().map(|(key, version)| [&key[..], version])
 }
 
 /// Returns the command-table row and the keys of an encoded command. Fails if it has no key.

@@ -30,15 +30,15 @@ pub(crate) type TxnResult = Result<Vec<Reply>, TransactionError>;
 
 #[derive(Debug)]
 pub(crate) struct Commit {
-    mode: Mode,
-    outbox: Outbox,
+    mode: CommitPhase,
+    outbox: ClientHost,
     /// The `UNWATCH` call for each slot that is known to still watch absent keys for this attempt.
     unwatch_calls: BTreeMap<Slot, Call>,
     result: TxnResult,
 }
 
 #[derive(Debug)]
-enum Mode {
+enum CommitPhase {
     /// Validates a read-only attempt. Holds the reply expected from each slot if no key has changed.
     ValidatingReads(BTreeMap<Slot, Reply>),
     SingleSlot,
@@ -55,7 +55,7 @@ struct TwoPhaseCommit {
 }
 
 #[derive(Debug)]
-struct Outbox {
+struct ClientHost {
     next_round: CallRound,
     now: Time,
     lock_timeout: Micros,
@@ -74,13 +74,13 @@ impl Commit {
     ) -> Self {
         let unwatch_calls = attempt.unwatch_calls().map(|call| (call.slot, call)).collect();
         let random = fastrand::Rng::with_seed(random_u64());
-        let mut outbox = Outbox { next_round: CallRound::default(), now, lock_timeout, random };
+        let mut outbox = ClientHost { next_round: CallRound::default(), now, lock_timeout, random };
         let result = attempt.failure.take().map_or(Ok(Vec::new()), Err);
         let mode = match (&result, writes && !attempt.queued_calls.is_empty()) {
             (Ok(_), true) => start_exec(attempt, wall, &mut outbox),
             // A single read is atomic by itself and needs no validation.
             (Ok(_), false) if attempt.read_count > 1 => start_validation(attempt, &mut outbox),
-            _ => Mode::Unwatching,
+            _ => CommitPhase::Unwatching,
         };
         Self { mode, outbox, unwatch_calls, result }
     }
@@ -116,7 +116,7 @@ impl Exchange for Commit {
     fn round(&mut self) -> Option<CallRound> {
         let mut round = std::mem::take(&mut self.outbox.next_round);
         if round.calls.is_empty() {
-            self.mode = Mode::Unwatching;
+            self.mode = CommitPhase::Unwatching;
             round = CallRound::from_calls(std::mem::take(&mut self.unwatch_calls).into_values());
         }
         Some(round).filter(|round| !round.calls.is_empty())
@@ -125,7 +125,7 @@ impl Exchange for Commit {
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time) {
         self.outbox.now = now;
         match &mut self.mode {
-            Mode::ValidatingReads(unchanged) => {
+            CommitPhase::ValidatingReads(unchanged) => {
                 if !matches!(outcome, Err(ClientError::Rejected(_))) {
                     self.unwatch_calls.remove(&slot);
                 }
@@ -135,31 +135,34 @@ impl Exchange for Commit {
                     Err(error) => self.result = Err(error),
                 }
             }
-            Mode::SingleSlot => self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into)),
-            Mode::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
+            CommitPhase::SingleSlot => {
+                self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into))
+            }
+            CommitPhase::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
                 phases.pending_probes.remove(&slot);
                 // Aborting on a failed probe is safe: the coordinator's first step is answered, and its second is not
                 // sent yet.
                 if let Some(error) = outcome.err().filter(|it| is_outage(it) && !phases.has_result)
                 {
-                    (self.mode, self.outbox.next_round) = (Mode::Unwatching, CallRound::default());
+                    (self.mode, self.outbox.next_round) =
+                        (CommitPhase::Unwatching, CallRound::default());
                     self.result = Err(error.into());
                 }
             }
-            Mode::TwoPhase(phases) => {
+            CommitPhase::TwoPhase(phases) => {
                 let outcome = step_outcome(outcome);
-                if let Some(told) = phases.coordinator.take(slot, outcome, &mut self.outbox) {
+                if let Some(result) = phases.coordinator.take(slot, outcome, &mut self.outbox) {
                     phases.has_result = true;
-                    self.on_exec_reply(told.map_err(error_from_failure));
+                    self.on_exec_reply(result.map_err(error_from_failure));
                 }
             }
             // A failed `UNWATCH` is ignored, because the server drops the watch after a day anyway.
-            Mode::Unwatching => {}
+            CommitPhase::Unwatching => {}
         }
     }
 }
 
-fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode {
+fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut ClientHost) -> CommitPhase {
     let mut call = exec_head(attempt.watched.values().flat_map(key_version_pairs));
     for queued in &attempt.queued_calls {
         push_argument(&mut call, queued);
@@ -168,10 +171,10 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode
     let slots: Vec<_> = attempt.slots.into_iter().collect();
     if let [slot] = slots[..] {
         outbox.send(Micros(0), slot, call);
-        return Mode::SingleSlot;
+        return CommitPhase::SingleSlot;
     }
-    let how = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
-    let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox);
+    let start = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
+    let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), start, outbox);
     // Probe availability only for three or more slots. With two, no lock is held while waiting for the second slot.
     let others = if slots.len() > 2 { &slots[1..] } else { &[] };
     let mut pending_probes = BTreeSet::new();
@@ -184,7 +187,11 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode
             outbox.next_round.calls.push(Call { slot, bytes, read_only: true });
         }
     }
-    Mode::TwoPhase(Box::new(TwoPhaseCommit { coordinator, pending_probes, has_result: false }))
+    CommitPhase::TwoPhase(Box::new(TwoPhaseCommit {
+        coordinator,
+        pending_probes,
+        has_result: false,
+    }))
 }
 
 const fn is_outage(error: &ClientError) -> bool {
@@ -194,22 +201,22 @@ const fn is_outage(error: &ClientError) -> bool {
     )
 }
 
-fn start_validation(attempt: Attempt, outbox: &mut Outbox) -> Mode {
+fn start_validation(attempt: Attempt, outbox: &mut ClientHost) -> CommitPhase {
     let mut unchanged = BTreeMap::new();
-    for (slot, signs) in attempt.watched {
+    for (slot, versions) in attempt.watched {
         // `VERSION` needs no log entry, but does not report the watch marks of absent keys.
-        let read_only = !watches_absent_key(&signs);
+        let read_only = !watches_absent_key(&versions);
         let (bytes, reply) = if read_only {
-            let keys = signs.keys().map(Vec::as_slice);
+            let keys = versions.keys().map(Vec::as_slice);
             let bytes = call_of([&b"VERSION"[..]].into_iter().chain(keys));
-            (bytes, signs.into_values().map(Reply::Bulk).collect())
+            (bytes, versions.into_values().map(Reply::Bulk).collect())
         } else {
-            (exec_head(key_version_pairs(&signs)), Vec::new())
+            (exec_head(key_version_pairs(&versions)), Vec::new())
         };
         outbox.next_round.calls.push(Call { slot, bytes, read_only });
         unchanged.insert(slot, Reply::Array(reply));
     }
-    Mode::ValidatingReads(unchanged)
+    CommitPhase::ValidatingReads(unchanged)
 }
 
 fn step_outcome(
@@ -249,7 +256,7 @@ fn error_from_failure(failure: Failure<TransactionError>) -> TransactionError {
     }
 }
 
-impl Host<Vec<u8>> for Outbox {
+impl Host<Vec<u8>> for ClientHost {
     fn now(&self) -> Time {
         self.now
     }

@@ -16,7 +16,7 @@ const BACKOFF_SHIFT_MAX: u32 = 7;
 const LOCK_WAIT_TIMEOUT: Micros = Micros::from_secs(4);
 
 #[derive(Debug)]
-pub(crate) struct Retries {
+pub(crate) struct RetryState {
     started_at: Time,
     /// The time after `started_at` beyond which no new attempt starts.
     timeout: Micros,
@@ -24,7 +24,7 @@ pub(crate) struct Retries {
     attempts: u32,
 }
 
-impl Retries {
+impl RetryState {
     pub(crate) const fn new(now: Time, timeout: Micros) -> Self {
         Self { started_at: now, timeout, attempts: 0 }
     }
@@ -37,14 +37,14 @@ impl Retries {
     pub(crate) fn finish_attempt<T, E: From<TransactionError>>(
         &mut self,
         returned: Result<T, E>,
-        verdict: TxnResult,
+        commit_result: TxnResult,
         now: Time,
     ) -> ControlFlow<Result<Committed<T>, E>, Micros> {
         let pause =
             Micros(random_u64() % (INITIAL_BACKOFF.0 << self.attempts.min(BACKOFF_SHIFT_MAX)));
         self.attempts = self.attempts.saturating_add(1);
         let (attempts, next) = (self.attempts, (now + pause).since(self.started_at));
-        ControlFlow::Break(match verdict {
+        ControlFlow::Break(match commit_result {
             Ok(replies) => returned.map(|value| Committed { value, replies, attempts }),
             Err(TransactionError::Contended) if next < self.timeout => {
                 return ControlFlow::Continue(pause);

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::{Micros, Time, WallTime};
 
-use super::{Attempt, Commit, Exchange, Retries, TransactionError, TxnResult, WatchedRead};
+use super::{Attempt, Commit, Exchange, RetryState, TransactionError, TxnResult, WatchedRead};
 use crate::{Answer, ClientError, Doubt, Effect, Place, Rejection};
 
 type CannedReply = Result<&'static str, ClientError>;
@@ -19,11 +19,11 @@ fn expect_calls(exchange: &mut impl Exchange, script: &[(&str, CannedReply)]) {
     let mut script = script.iter();
     while let Some(round) = exchange.round() {
         for call in round.calls {
-            let (name, told) = script.next().expect("no further call");
+            let (name, reply) = script.next().expect("no further call");
             assert_eq!(arguments_of(&call.bytes).unwrap()[0], name.as_bytes());
             let (effect, place) = (Effect::Done, Place::default());
             let outcome =
-                told.map(|value| Answer { effect, number: 0, value: value.into(), place });
+                reply.map(|value| Answer { effect, number: 0, value: value.into(), place });
             exchange.take(call.slot, outcome, Time(0) + LOCK_TIMEOUT);
         }
     }
@@ -92,14 +92,14 @@ fn a_failed_read_never_makes_the_outcome_unknown() {
 
 #[test]
 fn an_unknown_outcome_is_not_retried() {
-    let mut retries = Retries::new(Time(0), Micros(u64::MAX));
-    let mut judge =
+    let mut retries = RetryState::new(Time(0), Micros(u64::MAX));
+    let mut finish =
         |error| retries.finish_attempt(Ok::<_, TransactionError>(()), Err(error), Time(0));
-    assert!(judge(TransactionError::Contended).is_continue());
-    assert_eq!(judge(UNKNOWN_OUTCOME.into()), ControlFlow::Break(Err(UNKNOWN_OUTCOME.into())));
+    assert!(finish(TransactionError::Contended).is_continue());
+    assert_eq!(finish(UNKNOWN_OUTCOME.into()), ControlFlow::Break(Err(UNKNOWN_OUTCOME.into())));
 }
 
-/// Scripts are rejected, because groups support running one at the primary slot only for cluster version 4.
+/// Scripts are rejected: running one at a transaction's primary slot is supported only for cluster version 4.
 #[test]
 fn no_script_gets_into_a_transaction() {
     for line in [

@@ -20,7 +20,7 @@ use crate::core::shared::Shared;
 /// Round-trip time differences up to this value are ignored as noise.
 const RTT_NOISE: Micros = Micros(250);
 
-/// A leader counts as near if its extra round-trip time is at most the group's latency divided by this.
+/// The group's latency divided by this is the most extra round-trip time with which a leader counts as nearby.
 const RTT_TOLERANCE_DIVISOR: u64 = 4;
 
 /// The target number of frames in flight per leader, so that network transfer overlaps with execution.
@@ -70,7 +70,7 @@ impl Channel {
         self.lanes.is_multi_lane()
     }
 
-    /// Whether the client is a gateway whose node leads one of several lanes.
+    /// Returns whether the client is a gateway whose own node is one of the group's several leaders.
     pub(super) fn has_own_lane(&self, shared: &Shared) -> bool {
         self.has_lanes()
             && shared.session_owner.is_some_and(|owner| self.leader_hint == Some(owner.node))
@@ -100,7 +100,7 @@ impl Channel {
         connected.filter(move |&(.., distance)| distance <= limit).map(|(at, link, _)| (at, link))
     }
 
-    /// The connection for the next frame of writes, if writes are spread over the leaders.
+    /// Returns the connection for the next frame of writes, if writes are spread over several leaders.
     pub(super) fn next_lane(&mut self, shared: &Shared) -> Option<ConnectionId> {
         if !self.has_lanes() || shared.session_owner.is_some() {
             return None;
@@ -125,7 +125,7 @@ impl Channel {
         let bytes: usize = sizes.chain(staged.map(|it| it.builder.data_len())).sum();
         let leaders = self.near_leaders(shared).count();
         let frames = (leaders * FRAMES_PER_LEADER).min(shared.options.frames_in_flight_max);
-        self.lanes.split_bytes = (leaders > 1 && frames > 1 && !shared.options.in_order)
+        self.lanes.split_frame_bytes = (leaders > 1 && frames > 1 && !shared.options.in_order)
             .then(|| (bytes / frames).max(SPLIT_FRAME_BYTES_MIN));
     }
 }

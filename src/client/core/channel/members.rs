@@ -14,20 +14,20 @@ pub(super) struct LeaderProbe {
     pub(super) due_at: Time,
 }
 
-/// A channel's view of its group's lane leaders.
+/// A channel's view of the leaders of its group's parallel Raft logs (lanes).
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
-    /// The lanes' leaders, in the order of their IDs. Empty if the group has one lane.
-    pub(super) leaders: Vec<Leader>,
+    /// The leaders of the group's parallel Raft logs (lanes), sorted by ID. Empty if the group has only one log.
+    pub(super) leaders: Vec<LaneLeader>,
     /// Where in `leaders` the search for the next frame's leader begins, so that idle leaders take turns.
     pub(super) next_leader: usize,
     pub(super) map_request_count: usize,
     /// The frame size limit, in bytes, that applies while writes are split among several leaders.
-    pub(super) split_bytes: Option<usize>,
+    pub(super) split_frame_bytes: Option<usize>,
 }
 
 #[derive(Debug)]
-pub(super) struct Leader {
+pub(super) struct LaneLeader {
     pub(super) node: NodeId,
     pub(super) link: Option<ConnectionId>,
     /// Whether the node has denied being a leader, or disconnected, since the last map listed it.
@@ -39,7 +39,7 @@ impl Lanes {
         !self.leaders.is_empty()
     }
 
-    /// Whether `node` leads one of several lanes, as far as is known.
+    /// Returns whether `node` is known to be one of the leaders of a multi-leader group.
     pub(super) fn has_leader(&self, node: NodeId) -> bool {
         self.leaders.iter().any(|it| it.node == node && !it.has_failed)
     }
@@ -53,9 +53,9 @@ impl Lanes {
         let mut before = std::mem::take(&mut self.leaders);
         for node in others.iter().copied().chain((!others.is_empty()).then_some(first)) {
             if let Err(at) = self.leaders.binary_search_by_key(&node, |it| it.node) {
-                let kept = before.iter_mut().find(|it| it.node == node);
-                let link = kept.and_then(|it| it.link.take());
-                self.leaders.insert(at, Leader { node, link, has_failed: false });
+                let existing = before.iter_mut().find(|it| it.node == node);
+                let link = existing.and_then(|it| it.link.take());
+                self.leaders.insert(at, LaneLeader { node, link, has_failed: false });
             }
         }
         for link in before.into_iter().filter_map(|it| it.link) {

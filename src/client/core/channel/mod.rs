@@ -10,29 +10,29 @@
 //! next. A sealed frame never changes session. If the session ends, unexecuted commands are staged again, and commands
 //! that may have executed become `Unknown`.
 
-mod expiry;
-mod inquiry;
+mod blocking_retry;
+mod classifier;
 mod lanes;
-mod lingering;
+mod leader_probe;
+mod leader_switch;
 mod members;
-mod parting;
+mod removal;
 mod reply;
-mod steps;
-mod successor;
-mod verdict;
+mod timeouts;
+mod transfer_replies;
 
 use std::collections::VecDeque;
 
 use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
-use sunstar_wire::client::{ORDERED, encode_open_owned_session, encode_open_session};
+use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_session};
 
 use self::members::{Lanes, LeaderProbe};
 use super::batch::{Batch, BatchState, StagedBatch};
-use super::fields::Fields;
 use super::planted::{PlantedBug, is_planted};
 use super::shared::Shared;
-use super::stray::Caller;
+use super::unrouted::Caller;
+use super::wire_fields::WireFields;
 use crate::api::Rejection;
 
 /// The client's session, queues and target node for one group.
@@ -72,7 +72,7 @@ pub(super) struct Channel {
     in_flight: VecDeque<Batch>,
     /// The end of the current back-off, before which nothing is sent.
     resume_at: Time,
-    /// Failures and refusals since the last success.
+    /// The number of failed or rejected attempts since the last success.
     failure_count: u32,
     /// The latest failure reason, which is reported for commands that time out.
     last_rejection: Rejection,
@@ -156,14 +156,22 @@ impl Channel {
     }
 
     /// Adds one command to the current unsealed frame, or stages several as an atomic frame of their own.
-    pub(super) fn stage(&mut self, commands: &[Fields<'_>], caller: Caller, shared: &mut Shared) {
+    pub(super) fn stage(
+        &mut self,
+        commands: &[WireFields<'_>],
+        caller: Caller,
+        shared: &mut Shared,
+    ) {
         let read = commands[0].is_read();
         let atomic = commands.len() > 1;
         let queue = if read { &mut self.staged_reads } else { &mut self.staged_writes };
         let begins = queue.back().is_none_or(|staged| {
             atomic
                 || staged.is_full_for(commands[0].size(), &shared.options)
-                || self.lanes.split_bytes.is_some_and(|it| !read && staged.builder.data_len() >= it)
+                || self
+                    .lanes
+                    .split_frame_bytes
+                    .is_some_and(|it| !read && staged.builder.data_len() >= it)
                 || staged.deadline.0.abs_diff(caller.deadline.0) > DEADLINE_SPREAD_MAX.0
         });
         if begins {
@@ -190,7 +198,7 @@ impl Channel {
     #[inline]
     pub(super) fn try_stage_chained(
         &mut self,
-        command: &Fields<'_>,
+        command: &WireFields<'_>,
         caller: Caller,
         shared: &Shared,
     ) -> bool {
@@ -205,8 +213,8 @@ impl Channel {
         if command.is_read() {
             staged.push(Sequence(0), command, caller);
         } else {
-            let flags = command.flags | if shared.flags_chained_writes { ORDERED } else { 0 };
-            staged.push(self.next_sequence, &Fields { flags, ..*command }, caller);
+            let flags = command.flags | if shared.flags_chained_writes { FLAG_ORDERED } else { 0 };
+            staged.push(self.next_sequence, &WireFields { flags, ..*command }, caller);
             self.next_sequence.0 += 1;
         }
         true
@@ -326,18 +334,18 @@ impl Channel {
     fn seal_writes(&mut self, link: ConnectionId, shared: &mut Shared) {
         let Session::Open(session) = self.session else { return };
         while self.frames_in_flight(true) < shared.options.frames_in_flight_max {
-            let lowest_awaited = self.min_pending_sequence(session);
-            let alone = self.frames_in_flight(true) == 0;
+            let min_pending = self.min_pending_sequence(session);
+            let none_in_flight = self.frames_in_flight(true) == 0;
             let fits = |staged: &mut StagedBatch| {
-                if staged.must_wait && !alone {
+                if staged.must_wait && !none_in_flight {
                     return false;
                 }
                 let end = staged.first_sequence.0 + staged.callers.len() as u64;
-                end - lowest_awaited.0 <= SESSION_WINDOW_MAX
+                end - min_pending.0 <= SESSION_WINDOW_MAX
             };
             let Some(staged) = self.staged_writes.pop_front_if(fits) else { break };
             let link = self.next_lane(shared).unwrap_or(link);
-            self.seal_and_send(staged, Some((session, lowest_awaited)), link, shared);
+            self.seal_and_send(staged, Some((session, min_pending)), link, shared);
         }
     }
 
@@ -402,7 +410,7 @@ impl Channel {
     /// Returns the lowest sequence number in `session` that has no outcome yet.
     fn min_pending_sequence(&self, session: SessionId) -> Sequence {
         let in_flight = self.in_flight.iter().find_map(|batch| match batch.write_id {
-            Some((of, first)) if of == session => Some(first),
+            Some((id, first)) if id == session => Some(first),
             _ => None,
         });
         let in_flight = in_flight.filter(|_| !is_planted(PlantedBug::AwaitedForgotten));

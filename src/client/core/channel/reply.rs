@@ -6,8 +6,8 @@ use std::ops::Range;
 use sunstar_base::{ConnectionId, NodeId, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
-use super::steps::{may_start_transfer, step_outcome};
-use super::verdict::{AnswerClassifier, AnswerVerdict};
+use super::classifier::{AnswerClassifier, Disposition};
+use super::transfer_replies::{may_start_transfer, step_outcome};
 use super::{Channel, Session, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, decode_all};
@@ -39,9 +39,9 @@ impl Channel {
         Ok(())
     }
 
-    /// Ends the search for a leader, unless `fate` is a redirect.
-    fn end_leader_search(&mut self, fate: Fate) {
-        self.leader_search_start.take_if(|_| !matches!(fate, Fate::NotLeader | Fate::WrongGroup));
+    /// Ends the search for a leader, unless `status` is a redirect.
+    fn end_leader_search(&mut self, status: Fate) {
+        self.leader_search_start.take_if(|_| !matches!(status, Fate::NotLeader | Fate::WrongGroup));
     }
 
     fn on_session_reply(&mut self, link: ConnectionId, reply: &ReplyView<'_>, shared: &mut Shared) {
@@ -52,18 +52,18 @@ impl Channel {
                 self.session = Session::Open(reply.head.session);
                 self.failure_count = 0;
             }
-            fate @ (Fate::NotLeader | Fate::WrongGroup) => {
-                shared.map_stale |= fate == Fate::WrongGroup;
+            status @ (Fate::NotLeader | Fate::WrongGroup) => {
+                shared.map_stale |= status == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
             }
-            fate => {
-                self.last_rejection = status_to_rejection(fate);
+            status => {
+                self.last_rejection = status_to_rejection(status);
                 // A disk that is too full to open a session is also too full for the writes that wait for the session.
-                if fate == Fate::DiskFull && !reply.is_empty() {
+                if status == Fate::DiskFull && !reply.is_empty() {
                     let before = shared.unrouted_commands.len();
                     self.unstage_writes(shared);
                     self.forward_or_reject(before, reply, shared);
-                } else if fate == Fate::DiskFull {
+                } else if status == Fate::DiskFull {
                     self.reject_staged_writes(shared);
                 }
                 self.back_off(shared);
@@ -78,10 +78,10 @@ impl Channel {
         shared: &mut Shared,
     ) -> Result<(), ReplyMismatch> {
         let request = reply.head.request;
-        let alike = |batch: &Batch| {
+        let matches_reply = |batch: &Batch| {
             is_planted(PlantedBug::ReplyToAnyFrame) && batch.callers.len() == reply.len()
         };
-        let ours = |batch: &Batch| batch.request_id == request || alike(batch);
+        let ours = |batch: &Batch| batch.request_id == request || matches_reply(batch);
         let Some(at) = self.in_flight.iter().position(ours) else {
             // The reply answers either a probe or a frame that has already completed.
             self.on_probe_reply(link, &reply.head, shared);
@@ -112,10 +112,10 @@ impl Channel {
             return Ok(());
         }
         match reply.head.outcome {
-            fate @ (Fate::NotLeader | Fate::WrongGroup) => {
+            status @ (Fate::NotLeader | Fate::WrongGroup) => {
                 batch.state = BatchState::Waiting;
                 batch.maybe_ran &= !is_planted(PlantedBug::RefusalEndsDoubt);
-                shared.map_stale |= fate == Fate::WrongGroup;
+                shared.map_stale |= status == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
             }
             Fate::Denied if reply.len() != batch.callers.len() => return Err(ReplyMismatch),
@@ -123,10 +123,10 @@ impl Channel {
                 self.on_denied(at, reply, shared);
             }
             Fate::SessionExpired => self.on_session_expired(at, shared),
-            fate @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.maybe_ran => {
+            status @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.maybe_ran => {
                 let batch = self.in_flight.remove(at).expect("found above");
                 if reply.is_empty() {
-                    fail_batch(batch, Outcome::Rejected(status_to_rejection(fate)), shared);
+                    fail_batch(batch, Outcome::Rejected(status_to_rejection(status)), shared);
                 } else {
                     if batch.blocks_staged_writes {
                         self.unstage_writes(shared);
@@ -136,10 +136,10 @@ impl Channel {
                     self.forward_or_reject(before, reply, shared);
                 }
             }
-            fate => {
+            status => {
                 batch.state = BatchState::Waiting;
-                batch.maybe_ran |= !is_refusal(fate);
-                self.last_rejection = status_to_rejection(fate);
+                batch.maybe_ran |= !is_refusal(status);
+                self.last_rejection = status_to_rejection(status);
                 self.back_off(shared);
             }
         }
@@ -152,13 +152,13 @@ impl Channel {
         if batch.atomic {
             return fail_batch(batch, Outcome::Rejected(Rejection::Malformed), shared);
         }
-        let mut strays = Vec::new();
-        decode_all(&batch.frame, &batch.callers, &mut strays);
-        for (stray, (row, _)) in strays.into_iter().zip(reply.answers()) {
+        let mut unrouted = Vec::new();
+        decode_all(&batch.frame, &batch.callers, &mut unrouted);
+        for (command, (row, _)) in unrouted.into_iter().zip(reply.answers()) {
             if row.status == Status::Denied {
-                shared.completions.reject(stray.caller.ticket, Rejection::Malformed);
+                shared.completions.reject(command.caller.ticket, Rejection::Malformed);
             } else {
-                shared.unrouted_commands.push(stray);
+                shared.unrouted_commands.push(command);
             }
         }
         if batch.blocks_staged_writes {
@@ -198,14 +198,14 @@ impl Channel {
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
         self.failure_count = 0;
-        let (mut again, mut offset) = (false, 0);
+        let (mut has_retries, mut offset) = (false, 0);
         let evidence = batch.command_identities();
-        let (mut commands, mut verdicts) = (Vec::new(), AnswerClassifier::new(&batch));
+        let (mut commands, mut classifier) = (Vec::new(), AnswerClassifier::new(&batch));
         for (at, ((caller, evidence), (row, value))) in
             batch.callers.iter().zip(evidence).zip(reply.answers()).enumerate()
         {
-            let verdict = verdicts.classify(row, value, caller);
-            again |= verdict.needs_resubmit();
+            let verdict = classifier.classify(row, value, caller);
+            has_retries |= verdict.needs_resubmit();
             let place = Place { group: self.group, index: row.index, position: row.position };
             let evidence = Evidence { place, ..evidence };
             let range = offset..offset + value.len();
@@ -219,7 +219,7 @@ impl Channel {
             }
             complete_command(caller.ticket, evidence, &verdict, row.number, value, range, shared);
         }
-        if again {
+        if has_retries {
             self.requeue_unexecuted(&batch, reply, shared);
             if batch.blocks_staged_writes {
                 // Reroute the staged writes too, so that they still execute after the resubmitted commands.
@@ -232,26 +232,29 @@ impl Channel {
 
     /// Queues the commands of `batch` that had no effect for resubmission.
     fn requeue_unexecuted(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut Shared) {
-        let mut strays = Vec::new();
-        decode_all(&batch.frame, &batch.callers, &mut strays);
-        let (mut rows, mut verdicts) = (reply.answers(), AnswerClassifier::new(batch));
+        let mut unrouted = Vec::new();
+        decode_all(&batch.frame, &batch.callers, &mut unrouted);
+        let (mut rows, mut classifier) = (reply.answers(), AnswerClassifier::new(batch));
         // Once the server misses one script's source, resend later calls with their sources too, to save round trips.
-        let mut brought = None;
-        for mut stray in strays {
+        let mut sent_sources = None;
+        for mut command in unrouted {
             // The commands of an atomic batch are retried together, so the last answer represents all of them.
-            let (row, value) = rows.nth(stray.len() - 1).expect("one for each command");
-            let AnswerVerdict::Resubmit(no_effect) = verdicts.classify(row, value, &stray.caller)
+            let (row, value) = rows.nth(command.len() - 1).expect("one for each command");
+            let Disposition::Resubmit(no_effect) = classifier.classify(row, value, &command.caller)
             else {
                 continue;
             };
             let is_put_off = matches!(row.status, Status::WindowExceeded | Status::ReplyFull);
             if is_put_off && row.number == sources::MISSING {
-                brought = Some(BTreeSet::new());
+                sent_sources = Some(BTreeSet::new());
             }
-            if brought.as_mut().is_none_or(|brought| shared.scripts.restore(&mut stray, brought)) {
-                no_effect.resubmit(stray, self.own_index, value, shared);
+            if sent_sources
+                .as_mut()
+                .is_none_or(|sent_sources| shared.scripts.restore(&mut command, sent_sources))
+            {
+                no_effect.resubmit(command, self.own_index, value, shared);
             } else {
-                shared.completions.reject(stray.caller.ticket, Rejection::Malformed);
+                shared.completions.reject(command.caller.ticket, Rejection::Malformed);
             }
         }
     }
@@ -357,7 +360,7 @@ impl Channel {
             self.failure_count = 1;
         } else {
             self.back_off(shared);
-            // Every member has been tried. If the group has left them all, only a new map can say where it is.
+            // All known members were tried. The group may have moved to other nodes, which only a new map reveals.
             shared.map_stale |= (self.failure_count as usize).is_multiple_of(self.members.len());
         }
     }
@@ -366,7 +369,7 @@ impl Channel {
 /// Returns whether the reply asks to resend only part of an atomic batch.
 fn splits_atomic_batch(batch: &Batch, reply: &ReplyView<'_>) -> bool {
     let is_elsewhere =
-        |(row, _): (Answer, &[u8])| AnswerVerdict::from_answer(row, batch).needs_resubmit();
+        |(row, _): (Answer, &[u8])| Disposition::from_answer(row, batch).needs_resubmit();
     reply.answers().any(is_elsewhere) && !reply.answers().all(is_elsewhere)
 }
 
@@ -382,33 +385,33 @@ pub(super) fn fail_batch(batch: Batch, outcome: Outcome<'static>, shared: &mut S
 fn complete_command(
     ticket: u64,
     evidence: Evidence,
-    verdict: &AnswerVerdict,
+    verdict: &Disposition,
     number: i64,
     value: &[u8],
     range: Range<usize>,
     shared: &mut Shared,
 ) {
     match *verdict {
-        AnswerVerdict::Applied(effect) => {
+        Disposition::Applied(effect) => {
             shared.completions.push_applied(ticket, (effect, number), evidence, range);
         }
-        AnswerVerdict::Waiting => shared.defer_outcome((ticket, number), evidence, value, range),
-        AnswerVerdict::Rejected(rejection) => {
+        Disposition::Waiting => shared.defer_outcome((ticket, number), evidence, value, range),
+        Disposition::Rejected(rejection) => {
             shared.completions.fail(ticket, Outcome::Rejected(rejection), evidence);
         }
-        AnswerVerdict::Unknown(doubt) => {
+        Disposition::Unknown(reason) => {
             // Clear the log position, because it may be that of the failed retry instead of the execution.
             let evidence = Evidence { place: Place::default(), ..evidence };
-            shared.completions.fail(ticket, Outcome::Unknown(doubt), evidence);
+            shared.completions.fail(ticket, Outcome::Unknown(reason), evidence);
         }
-        AnswerVerdict::Resubmit(_) => {}
+        Disposition::Resubmit(_) => {}
     }
 }
 
 /// Returns whether this reply status guarantees that the attempt did not execute the frame.
-fn is_refusal(fate: Fate) -> bool {
+fn is_refusal(status: Fate) -> bool {
     matches!(
-        fate,
+        status,
         Fate::NotLeader
             | Fate::WrongGroup
             | Fate::SessionExpired
@@ -421,8 +424,8 @@ fn is_refusal(fate: Fate) -> bool {
     )
 }
 
-fn status_to_rejection(fate: Fate) -> Rejection {
-    match fate {
+fn status_to_rejection(status: Fate) -> Rejection {
+    match status {
         Fate::NotLeader | Fate::Superseded => Rejection::NoLeader,
         Fate::Overloaded => Rejection::Overloaded,
         Fate::SessionsFull => Rejection::SessionsFull,

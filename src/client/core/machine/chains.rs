@@ -11,8 +11,8 @@ use sunstar_wire::client::OperationKind;
 
 use super::Core;
 use crate::api::Rejection;
-use crate::core::fields::Fields;
-use crate::core::stray::{Caller, Parked, Unrouted};
+use crate::core::unrouted::{Caller, Parked, Unrouted};
+use crate::core::wire_fields::WireFields;
 
 #[doc(hidden)]
 impl Core {
@@ -23,7 +23,7 @@ impl Core {
         self.is_chaining = follows;
     }
 
-    /// Parks the next command if it is chained, instead of sending it directly after its predecessor.
+    /// Breaks the command sequence: if the next command must directly follow its predecessor, it is parked, not sent.
     pub const fn break_chain(&mut self) {
         self.last_submit_order += 1;
     }
@@ -60,7 +60,7 @@ impl Core {
     }
 
     #[inline]
-    pub(super) fn chain_or_park(&mut self, slot: Slot, command: &Fields<'_>, caller: Caller) {
+    pub(super) fn chain_or_park(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
         let channel = self.channel_of(slot).map(|position| &mut self.channels[position]);
         if !channel.is_some_and(|channel| channel.try_stage_chained(command, caller, &self.shared))
         {

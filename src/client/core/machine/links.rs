@@ -3,7 +3,7 @@
 use sunstar_base::{ConnectionId, PeerCore};
 
 use super::{BadFrame, Core};
-use crate::core::link::{IDLE_TIMEOUT, LinkPhase, Purpose};
+use crate::core::link::{IDLE_TIMEOUT, LinkPhase, LinkPurpose};
 use crate::core::map_fetch::MapFetch;
 
 impl Core {
@@ -22,7 +22,7 @@ impl Core {
         self.connect_refusals = None;
         self.shared.record_core_count(end.node, smp);
         self.shared.record_handshake_rtt(end.node, connection);
-        if purpose == Purpose::MapFetch {
+        if purpose == LinkPurpose::MapFetch {
             MapFetch::send_request(connection, &mut self.shared);
             return Ok(());
         }
@@ -48,8 +48,8 @@ impl Core {
     }
 
     /// Notifies the users of a lost connection, so that they resend their requests elsewhere.
-    pub(super) fn on_link_lost(&mut self, connection: ConnectionId, purpose: Purpose) {
-        if purpose == Purpose::MapFetch {
+    pub(super) fn on_link_lost(&mut self, connection: ConnectionId, purpose: LinkPurpose) {
+        if purpose == LinkPurpose::MapFetch {
             return self.map_fetch.on_closed(connection, &mut self.shared);
         }
         self.pending_closes.retain(|_, on| *on != connection);
@@ -60,13 +60,13 @@ impl Core {
     pub(super) fn expire_links(&mut self) {
         let now = self.shared.now;
         let unused = || self.shared.links.iter().filter(|(_, link)| !link.is_used());
-        let late = unused().filter(|(_, link)| link.deadline <= now);
-        let late: Vec<_> = late.map(|(&id, link)| (id, link.phase, link.purpose)).collect();
+        let expired = unused().filter(|(_, link)| link.deadline <= now);
+        let expired: Vec<_> = expired.map(|(&id, link)| (id, link.phase, link.purpose)).collect();
         if let Some(time) = unused().map(|(_, link)| link.deadline).filter(|&it| it > now).min() {
             self.shared.schedule_wakeup(time);
         }
-        for (connection, phase, purpose) in late {
-            if phase != LinkPhase::Ready || purpose == Purpose::MapFetch {
+        for (connection, phase, purpose) in expired {
+            if phase != LinkPhase::Ready || purpose == LinkPurpose::MapFetch {
                 self.abort_link(connection);
             } else if self.channels.iter().any(|channel| channel.awaits_reply_on(connection)) {
                 self.reset_idle_timer(connection);

@@ -1,7 +1,7 @@
 //! Local connections, for a client that runs inside a node: no handshake and no byte stream.
 //!
-//! Frames are lent rather than given, because their channels keep them to send them again. Sessions, retries and routing
-//! are those of any connection.
+//! Frames are passed by reference, because their channels keep them for retries. Sessions, retries and routing are
+//! those of any connection.
 
 use sunstar_base::{ConnectionId, GroupId, NodeId, PeerCore, SessionOwner, Time};
 use sunstar_placement::ShardMap;
@@ -9,7 +9,7 @@ use sunstar_wire::client::LocalReply;
 use sunstar_wire::frame::trusted_frames;
 
 use super::{BadFrame, Core};
-use crate::core::link::{FrameRef, Purpose};
+use crate::core::link::{FrameRef, LinkPurpose};
 use crate::core::relay::Relay;
 
 #[doc(hidden)]
@@ -92,18 +92,18 @@ impl Core {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         link.last_received_at = self.shared.now;
         let result = match (link.purpose, reply) {
-            (Purpose::MapFetch, LocalReply::Map(view)) => self.on_map(connection, &view),
-            (Purpose::Commands(_), LocalReply::Answers(reply)) => {
+            (LinkPurpose::MapFetch, LocalReply::Map(view)) => self.on_map(connection, &view),
+            (LinkPurpose::Commands(_), LocalReply::Answers(reply)) => {
                 let result = self.on_reply(connection, &reply.view());
                 self.shared.completions.attach_values(|| reply.into_values());
                 self.advance_transfers();
                 result
             }
-            (Purpose::Commands(_), LocalReply::Map(view)) => {
+            (LinkPurpose::Commands(_), LocalReply::Map(view)) => {
                 self.on_leaders(connection, &view);
                 Ok(())
             }
-            (Purpose::MapFetch, LocalReply::Answers(_)) => Err(BadFrame),
+            (LinkPurpose::MapFetch, LocalReply::Answers(_)) => Err(BadFrame),
         };
         if result.is_err() {
             self.abort_link(connection);

@@ -57,9 +57,9 @@ impl Core {
         }
         // A node that is starting may not know its cluster yet.
         if !self.is_ready() && found != ClusterId(0) {
-            let (found, meant) = (found.0, self.cluster.0);
+            let (found, expected) = (found.0, self.cluster.0);
             self.handle_refusal(&format!(
-                "another cluster answers: {found:016x}, not {meant:016x}"
+                "another cluster answers: {found:016x}, not {expected:016x}"
             ));
         }
         Err(BadFrame)

@@ -1,11 +1,11 @@
 //! [`Core`]: takes commands and events, and hands them to the channels and links.
 
 mod chains;
-mod courses;
+mod dispatch;
 mod links;
 mod local;
+mod lock_queue;
 mod map;
-mod queueing;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -18,20 +18,20 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::sources::Name;
 use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
 use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan_frame};
+use sunstar_wire::frame::{Frame, FrameKind, FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar_wire::handshake::{ClientHelloReply, is_permanent_refusal};
 use sunstar_wire::map::parse_map_reply;
 
 use super::action::Action;
 use super::channel::Channel;
-use super::detours::SlotRedirects;
-use super::fields::{Fields, Tail, check_batch};
-use super::link::{LinkPhase, Purpose};
+use super::link::{LinkPhase, LinkPurpose};
+use super::lock_waiters::LockWaiters;
 use super::map_fetch::MapFetch;
-use super::queued::LockWaiters;
+use super::redirects::SlotRedirects;
 use super::shared::{Counters, Shared};
-use super::stray::{Caller, Parked, Unrouted};
 use super::transfer::Transfers;
+use super::unrouted::{Caller, Parked, Unrouted};
+use super::wire_fields::{Tail, WireFields, check_batch};
 use crate::api::{Command, CommandError, Completion, Credentials, Options, Rejection};
 
 /// One client: its routing, its sessions, its outstanding commands.
@@ -142,7 +142,7 @@ impl Core {
         slot: Option<Slot>,
     ) -> Result<(), CommandError> {
         let (mut delta, string_max) = ([0; 8], self.transfers.string_bytes_max);
-        let fields = Fields { suffix: tail, ..command.to_wire(&mut delta) }
+        let fields = WireFields { suffix: tail, ..command.to_wire(&mut delta) }
             .with_max_len(string_max.as_ref());
         fields.check_limits()?;
         self.shared.advance_clock(now);
@@ -152,9 +152,10 @@ impl Core {
         }
         if fields.fits_frame(self.transfers.chunk_threshold) {
             let is_call = fields.kind == OperationKind::Call;
-            let named =
+            let stripped =
                 is_call.then(|| self.shared.scripts.strip_sources(ticket, fields.value)).flatten();
-            let fields = Fields { value: named.as_deref().unwrap_or(fields.value), ..fields };
+            let fields =
+                WireFields { value: stripped.as_deref().unwrap_or(fields.value), ..fields };
             let caller = self.chained_caller(ticket, fields.kind);
             self.route_new(slot.unwrap_or_else(|| fields.slot()), &fields, caller);
         } else {
@@ -191,7 +192,7 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) fn submit_checked(&mut self, now: Time, ticket: u64, commands: &[Fields<'_>]) {
+    pub(crate) fn submit_checked(&mut self, now: Time, ticket: u64, commands: &[WireFields<'_>]) {
         self.shared.advance_clock(now);
         let caller = self.new_caller(ticket);
         if self.closing {
@@ -204,13 +205,13 @@ impl Core {
     /// Sets whether the blocking command with `ticket` completes on its first reply, even if that says it is still waiting.
     #[doc(hidden)]
     pub fn hurry(&mut self, ticket: u64, is_hurried: bool) {
-        self.shared.blocked_calls.set_undeferred(ticket, is_hurried, &mut self.shared.completions);
+        self.shared.blocked_calls.set_immediate(ticket, is_hurried, &mut self.shared.completions);
     }
 
     /// Drops a blocking command that is waiting on the server. Returns whether it existed; if so, it never completes.
     #[doc(hidden)]
     pub fn withdraw(&mut self, ticket: u64) -> bool {
-        self.shared.blocked_calls.withdraw(ticket)
+        self.shared.blocked_calls.cancel(ticket)
     }
 
     /// Sets how long past its deadline a blocking command with an unknown outcome is retried.
@@ -483,8 +484,8 @@ impl Core {
         let mut taken = 0;
         loop {
             match scan_frame(&input[taken..], CLIENT_FRAME_BODY_MAX) {
-                Ok(Scanned::Incomplete { .. }) => return Ok(taken),
-                Ok(Scanned::Frame(frame)) => {
+                Ok(FrameScan::Incomplete { .. }) => return Ok(taken),
+                Ok(FrameScan::Frame(frame)) => {
                     taken += frame.bytes.len();
                     self.handle_frame(connection, &frame)?;
                 }
@@ -518,14 +519,14 @@ impl Core {
                 let peer = PeerCore { node: hello.node, core: hello.core };
                 self.on_ready(connection, peer, hello.smp)
             }
-            (LinkPhase::Ready, Purpose::MapFetch) if frame.kind == FrameKind::MapReply => {
+            (LinkPhase::Ready, LinkPurpose::MapFetch) if frame.kind == FrameKind::MapReply => {
                 self.on_map(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1)
             }
-            (LinkPhase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
+            (LinkPhase::Ready, LinkPurpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
                 self.on_leaders(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1);
                 Ok(())
             }
-            (LinkPhase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::Reply => {
+            (LinkPhase::Ready, LinkPurpose::Commands(_)) if frame.kind == FrameKind::Reply => {
                 let reply = parse_reply(frame).map_err(|_| BadFrame)?;
                 let result = self.on_reply(connection, &reply);
                 self.shared.completions.attach_values(|| reply.values().to_vec());
@@ -546,15 +547,16 @@ impl Core {
             self.pending_closes.remove(&reply.head.request);
             return Ok(());
         }
-        if let Some(notes) = self.script_notifications.as_mut().filter(|_| !reply.notes.is_empty())
+        if let Some(notifications) =
+            self.script_notifications.as_mut().filter(|_| !reply.notes.is_empty())
         {
-            notes.extend_from_slice(reply.notes);
+            notifications.extend_from_slice(reply.notes);
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {
                 let Shared { blocked_calls, completions, .. } = &mut self.shared;
                 match self.waiters.find_by_token(row.number) {
-                    Some(place) => self.wake_lock_waiters(place),
+                    Some(entry_id) => self.wake_lock_waiters(entry_id),
                     None => blocked_calls.complete_served(row.number, value, completions),
                 }
             }

@@ -2,11 +2,11 @@
 //! virtual time.
 
 mod atomic;
+mod failover;
 mod leaders;
-mod moving;
+mod migration;
 mod order;
-mod sharing;
-mod silence;
+mod shared_links;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,14 +164,14 @@ impl World {
             }
         }
         while let Some(completion) = self.core.poll_completion() {
-            let kept = match completion.outcome {
+            let outcome = match completion.outcome {
                 Outcome::Applied(Applied { effect, number, value, place }) => {
                     Saved::Applied { effect, number, value: value.to_vec(), log_position: place }
                 }
                 Outcome::Rejected(reason) => Saved::Rejected(reason),
-                Outcome::Unknown(doubt) => Saved::Unknown(doubt),
+                Outcome::Unknown(cause) => Saved::Unknown(cause),
             };
-            let before = self.outcomes.insert(completion.ticket, kept);
+            let before = self.outcomes.insert(completion.ticket, outcome);
             assert!(before.is_none(), "ticket {} completed twice", completion.ticket);
         }
     }
@@ -282,7 +282,7 @@ impl World {
         }
     }
 
-    fn result(&self, ticket: u64) -> (Effect, i64, &[u8]) {
+    fn applied_result(&self, ticket: u64) -> (Effect, i64, &[u8]) {
         match &self.outcomes[&ticket] {
             Saved::Applied { effect, number, value, .. } => (*effect, *number, value),
             other => panic!("{other:?}"),
@@ -306,9 +306,9 @@ fn get_returns_the_value_of_a_put() {
     }
     world.run_until(101);
     for number in 0..50 {
-        assert_eq!(world.result(100 + number), (Effect::Done, 0, &b"value"[..]));
+        assert_eq!(world.applied_result(100 + number), (Effect::Done, 0, &b"value"[..]));
     }
-    assert_eq!(world.result(150), (Effect::NotFound, 0, &b""[..]));
+    assert_eq!(world.applied_result(150), (Effect::NotFound, 0, &b""[..]));
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn a_lost_reply_does_not_double_the_command() {
     for ticket in 1..=20 {
         world.execute(ticket, Command::Append { key: b"k", value: b"b" });
         let expected = i64::try_from(ticket).expect("small") + 1;
-        assert_eq!(world.result(ticket), (Effect::Done, expected, &b""[..]));
+        assert_eq!(world.applied_result(ticket), (Effect::Done, expected, &b""[..]));
     }
     assert!(world.cluster.repetitions > 0, "the test lost no reply");
 }
@@ -388,7 +388,7 @@ fn a_group_that_left_its_nodes_is_found() {
         world.submit_appends(0, 1..=50, b"x");
         world.run_until(51);
         for number in 1..=50 {
-            assert_eq!(world.result(number), (Effect::Done, 1, &b""[..]));
+            assert_eq!(world.applied_result(number), (Effect::Done, 1, &b""[..]));
         }
     }
 }
@@ -458,7 +458,7 @@ fn a_closed_client_leaves_no_session() {
 /// Asserts that applied appends are stored once, rejected ones never and unknown ones at most once, and that no two
 /// share a log position.
 fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
-    let mut places = BTreeSet::new();
+    let mut positions = BTreeSet::new();
     for (&ticket, key) in appends {
         let record = format!("<{ticket}>");
         let stored = world.cluster.store.get(key).map_or(&[][..], Vec::as_slice);
@@ -466,7 +466,10 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
         match &world.outcomes[&ticket] {
             Saved::Applied { log_position, .. } => {
                 assert_eq!(found, 1, "{record} was acknowledged");
-                assert!(places.insert(*log_position), "{record} shares its place {log_position}");
+                assert!(
+                    positions.insert(*log_position),
+                    "{record} shares its place {log_position}"
+                );
             }
             Saved::Rejected(reason) => assert_eq!(found, 0, "{record} was rejected: {reason}"),
             Saved::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
@@ -508,9 +511,9 @@ fn chaos_world(groups: u32, seed: u64) -> World {
 
 /// Runs appends under random faults. Each node leads one group, or for even seeds several on two cores.
 fn run_chaos(seed: u64) -> World {
-    let many = seed.is_multiple_of(2);
-    let mut world = chaos_world(if many { 12 } else { 3 }, seed);
-    world.cluster.smp = if many { 2 } else { 1 };
+    let many_groups = seed.is_multiple_of(2);
+    let mut world = chaos_world(if many_groups { 12 } else { 3 }, seed);
+    world.cluster.smp = if many_groups { 2 } else { 1 };
     let mut appends = BTreeMap::new();
     for round in 0..20_u64 {
         for number in 0..20 {
@@ -540,10 +543,10 @@ fn outcomes_are_correct_under_random_faults() {
     for seed in 0..200 {
         let world = run_chaos(seed);
         let count = |wanted: fn(&Saved) -> bool| {
-            world.outcomes.values().filter(|kept| wanted(kept)).count()
+            world.outcomes.values().filter(|outcome| wanted(outcome)).count()
         };
-        applied += count(|kept| matches!(kept, Saved::Applied { .. }));
-        unknown += count(|kept| matches!(kept, Saved::Unknown(_)));
+        applied += count(|outcome| matches!(outcome, Saved::Applied { .. }));
+        unknown += count(|outcome| matches!(outcome, Saved::Unknown(_)));
         repetitions += world.cluster.repetitions;
     }
     assert!(applied > 200 * 20 * 21 / 2, "most commands happen: {applied}");

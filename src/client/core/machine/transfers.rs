@@ -20,13 +20,13 @@ use sunstar_wire::client::RequestBuilder;
 
 use super::Core;
 use crate::api::{Command, CommandError, Doubt, Evidence, Outcome, Rejection};
-use crate::core::completions::{IGNORED_TICKET, Internal};
-use crate::core::fields::Fields;
-use crate::core::long::{CallReply, CommandKind, LongCall, UNCHUNKED_MAX, error_to_rejection};
-use crate::core::stray::{Caller, Unrouted};
+use crate::core::completions::{IGNORED_TICKET, InternalOutcome};
+use crate::core::long_call::{CallReply, CommandKind, LongCall, UNCHUNKED_MAX, error_to_rejection};
 use crate::core::transfer::{
     CHUNK_BYTES_MAX, ReplyMetadata, Transfer, TransferPhase, Transfers, reply_length,
 };
+use crate::core::unrouted::{Caller, Unrouted};
+use crate::core::wire_fields::WireFields;
 
 /// How long a read waits before it is tried again.
 const READ_BACKOFF: Backoff = Backoff::from_millis(50, 400);
@@ -140,7 +140,7 @@ impl Core {
 impl Core {
     /// Routes a command or atomic batch, unless it must wait for an earlier chunked write.
     #[inline]
-    pub(super) fn submit_in_order(&mut self, commands: &[Fields<'_>], caller: Caller) {
+    pub(super) fn submit_in_order(&mut self, commands: &[WireFields<'_>], caller: Caller) {
         let Transfers { active, last_chunked_write, chunk_threshold, .. } = &mut self.transfers;
         let writes = !commands[0].is_read();
         if writes && let Some(first) = last_chunked_write.and_then(|id| active.get_mut(&id)) {
@@ -149,7 +149,7 @@ impl Core {
         let fits = if let [command] = commands {
             command.fits_frame(*chunk_threshold)
         } else {
-            let bytes = commands.iter().map(Fields::size).sum();
+            let bytes = commands.iter().map(WireFields::size).sum();
             commands.iter().all(|command| command.fits_frame(CALL_MAX))
                 && RequestBuilder::fits_frame(commands.len(), bytes)
         };
@@ -165,7 +165,7 @@ impl Core {
 
     /// Sends commands that a frame cannot carry directly. Returns whether they are uploaded in chunks.
     #[cold]
-    pub(super) fn submit_as_transfer(&mut self, ticket: u64, commands: &[Fields<'_>]) -> bool {
+    pub(super) fn submit_as_transfer(&mut self, ticket: u64, commands: &[WireFields<'_>]) -> bool {
         let (call, shape) = LongCall::new(commands, self.transfers.chunk_threshold);
         let is_staged = self.is_long(call.len());
         if shape == CommandKind::Call && !is_staged {
@@ -232,7 +232,7 @@ impl Core {
     }
 
     #[cold]
-    fn on_step_outcome(&mut self, mut step: Internal) {
+    fn on_step_outcome(&mut self, mut step: InternalOutcome) {
         if self.waiters.entries.contains_key(&step.ticket) {
             return self.on_queue_reply(&step);
         }
@@ -260,7 +260,7 @@ impl Core {
         &mut self,
         id: u64,
         transfer: &mut Transfer,
-        step: Internal,
+        step: InternalOutcome,
     ) -> Option<Done> {
         let slot = transfer.call.slot;
         match std::mem::replace(&mut transfer.phase, TransferPhase::Opening) {
@@ -315,8 +315,13 @@ impl Core {
         }
     }
 
-    fn on_call_reply(&mut self, id: u64, transfer: &mut Transfer, step: Internal) -> Option<Done> {
-        let Internal { outcome, evidence, value: bytes, .. } = step;
+    fn on_call_reply(
+        &mut self,
+        id: u64,
+        transfer: &mut Transfer,
+        step: InternalOutcome,
+    ) -> Option<Done> {
+        let InternalOutcome { outcome, evidence, value: bytes, .. } = step;
         let number = match outcome {
             Outcome::Applied(applied) => applied.number,
             Outcome::Unknown(_) if transfer.call.reads => {
@@ -401,7 +406,7 @@ impl Core {
         handle: Handle,
         result: ReplyMetadata,
         mut bytes: Vec<u8>,
-        step: &Internal,
+        step: &InternalOutcome,
     ) -> Option<Done> {
         let length = reply_length(handle);
         if let [RAW, piece @ ..] = &step.value[..]

@@ -313,17 +313,17 @@ impl<R: Runtime> Driver<R> {
     /// Reads and writes on all connections until they would block. Returns whether the core received an event.
     fn move_bytes(&mut self, core: &mut Core, context: &mut Context<'_>) -> bool {
         let now = self.shared.runtime.now();
-        let mut learnt = false;
+        let mut had_event = false;
         let buffer = &mut self.buffer;
         self.connections.retain(|&id, connection| {
             let moved = poll_connection(id, connection, core, now, buffer, context);
-            learnt |= moved.unwrap_or(true);
+            had_event |= moved.unwrap_or(true);
             if moved.is_err() {
                 core.handle_closed(id, now);
             }
             moved.is_ok()
         });
-        learnt
+        had_event
     }
 
     /// Polls the timer for the core's deadline, and returns whether it fired.
@@ -355,7 +355,7 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
     buffer: &mut [u8],
     context: &mut Context<'_>,
 ) -> Result<bool, ConnectionClosed> {
-    let mut learnt = false;
+    let mut had_event = false;
     if let Connection::Connecting(future) = connection {
         match future.as_mut().poll(context) {
             Poll::Pending => return Ok(false),
@@ -363,9 +363,9 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
             Poll::Ready(Ok(stream)) => *connection = Connection::Open(stream),
         }
         core.handle_connected(id, now);
-        learnt = true;
+        had_event = true;
     }
-    let Connection::Open(stream) = connection else { return Ok(learnt) };
+    let Connection::Open(stream) = connection else { return Ok(had_event) };
     let mut stream = Pin::new(stream);
     write_unsent(id, stream.as_mut(), core, context)?;
     while let Poll::Ready(received) = stream.as_mut().poll_read(context, buffer) {
@@ -373,9 +373,9 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
             Ok(count) if count > 0 => core.handle_bytes(id, &buffer[..count], now),
             _ => return Err(ConnectionClosed),
         }
-        learnt = true;
+        had_event = true;
     }
-    Ok(learnt)
+    Ok(had_event)
 }
 
 fn write_unsent<S: AsyncWrite>(

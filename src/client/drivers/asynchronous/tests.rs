@@ -182,8 +182,8 @@ fn broken_pipes_neither_lose_nor_duplicate_commands() {
 #[test]
 fn unreachable_nodes_reject_and_dropped_futures_are_harmless() {
     let memory = MemoryRuntime::new(Faults::default(), u32::MAX);
-    let nowhere = ["nowhere".to_owned()];
-    let (client, driver) = connect(&nowhere, seeded_options(), memory);
+    let unreachable = ["nowhere".to_owned()];
+    let (client, driver) = connect(&unreachable, seeded_options(), memory);
     let calls = async move {
         drop(client.execute(Command::Put { key: b"k", value: b"v" }));
         let outcome = client.put(b"k", b"v").await;

@@ -10,7 +10,8 @@ use sunstar_base::{Micros, Time};
 use super::client::{Client, LocalFuture, Runtime};
 use crate::api::collections::Request;
 use crate::api::transaction::{
-    Attempt, Commit, Committed, Exchange, Retries, TransactionError, TxnResult, WatchedRead, writes,
+    Attempt, Commit, Committed, Exchange, RetryState, TransactionError, TxnResult, WatchedRead,
+    writes,
 };
 use crate::api::{Answer, Reply};
 use crate::drivers::clock::wall_time;
@@ -37,8 +38,8 @@ struct CellSender<T>(Rc<Cell<Option<T>>>);
 
 /// Returns a sender for one value, and a closure that takes the value if it was sent.
 fn oneshot_cell<T>() -> (CellSender<T>, impl FnOnce() -> Option<T>) {
-    let place = Rc::new(Cell::new(None));
-    (CellSender(Rc::clone(&place)), move || place.take())
+    let cell = Rc::new(Cell::new(None));
+    (CellSender(Rc::clone(&cell)), move || cell.take())
 }
 
 impl<T> CellSender<T> {

@@ -55,8 +55,8 @@ fn a_batch_on_one_slot_happens_whole_or_not_at_all() {
     let mut client = Client::connect(&served.addresses, seeded_options()).expect("it serves");
     let (account, journal): (&[u8], &[u8]) = (b"{alice}euros", b"{alice}journal");
     client.put(account, b"7").expect("a reply");
-    let pay = |client: &mut Client, held: &[u8]| {
-        let batch = Multi::new().compare(account, Some(held)).increment(account, -5);
+    let pay = |client: &mut Client, balance: &[u8]| {
+        let batch = Multi::new().compare(account, Some(balance)).increment(account, -5);
         client.multi(&batch.append(journal, b"-5;")).expect("a reply")
     };
     let MultiAnswer::Done(answers) = pay(&mut client, b"7") else { panic!("nobody else pays") };
@@ -96,8 +96,8 @@ fn connect_times_out_if_no_node_answers() {
     let options = Options { operation_timeout: Micros::from_millis(50), ..seeded_options() };
     let refused = Client::connect(&["127.0.0.1:1"], options);
     assert!(matches!(refused, Err(ConnectError::Unreachable { .. })));
-    let nobody: [&str; 0] = [];
-    assert!(matches!(Client::connect(&nobody, options), Err(ConnectError::NoAddress)));
+    let no_addresses: [&str; 0] = [];
+    assert!(matches!(Client::connect(&no_addresses, options), Err(ConnectError::NoAddress)));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use sunstar_base::call::call_of;
 use super::client::Client;
 use crate::api::collections::Request;
 use crate::api::transaction::{
-    Attempt, Commit, Committed, Exchange, Retries, TransactionError, WatchedRead, writes,
+    Attempt, Commit, Committed, Exchange, RetryState, TransactionError, WatchedRead, writes,
 };
 use crate::api::{Answer, Reply};
 use crate::drivers::clock::wall_time;
@@ -33,7 +33,7 @@ impl Client {
         &mut self,
         mut body: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
     ) -> Result<Committed<T>, E> {
-        let mut retries = Retries::new(self.clock.now(), self.core.operation_timeout());
+        let mut retries = RetryState::new(self.clock.now(), self.core.operation_timeout());
         loop {
             let mut transaction = Transaction { client: self, attempt: Attempt::default() };
             let returned = body(&mut transaction);

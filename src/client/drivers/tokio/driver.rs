@@ -11,7 +11,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::connection::Connection;
 use crate::api::{Access, Answer, ClientError, Options, Rejection};
-use crate::core::{Action, Core, Counters, Fields, OwnedWireFields};
+use crate::core::{Action, Core, Counters, OwnedWireFields, WireFields};
 use crate::drivers::lifecycle::CLOSE_TIMEOUT;
 
 /// A request from a client handle to its driver task. The commands are already validated.
@@ -125,7 +125,7 @@ impl Driver {
     fn submit(
         &mut self,
         now: Time,
-        commands: &[Fields<'_>],
+        commands: &[WireFields<'_>],
         waiters: impl IntoIterator<Item = Waiter>,
     ) {
         self.core.submit_checked(now, self.next_ticket, commands);
@@ -206,15 +206,15 @@ impl Future for Driver {
     /// Runs one bounded event-loop turn.
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let now = Time(0) + Micros::from(self.clock_origin.elapsed());
-        let mut again = self.take_requests(now, context);
+        let mut poll_again = self.take_requests(now, context);
         self.perform_actions();
-        again |= self.poll_connections(now, context);
-        again |= self.poll_timer(now, context);
+        poll_again |= self.poll_connections(now, context);
+        poll_again |= self.poll_timer(now, context);
         self.publish_results();
         if self.core.is_closed() || self.close_deadline.is_some_and(|deadline| deadline <= now) {
             return Poll::Ready(());
         }
-        if again {
+        if poll_again {
             context.waker().wake_by_ref();
         }
         Poll::Pending

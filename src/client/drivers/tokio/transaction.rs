@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 use super::client::Client;
 use crate::api::collections::Request;
 use crate::api::transaction::{
-    Attempt, Commit, Committed, Exchange, Retries, TransactionError, TxnResult, WatchedRead, writes,
+    Attempt, Commit, Committed, Exchange, RetryState, TransactionError, TxnResult, WatchedRead,
+    writes,
 };
 use crate::api::{Answer, ClientError, Doubt, Reply};
 use crate::drivers::clock::wall_time;

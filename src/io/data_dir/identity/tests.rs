@@ -26,10 +26,10 @@ fn directory_is_formatted_once_and_recognized_on_reopen() {
 #[test]
 fn a_directory_in_use_is_refused() {
     let (_directory, config) = temp_config();
-    let held = DataDir::open(&config).expect("a first start");
+    let locked = DataDir::open(&config).expect("a first start");
     assert!(matches!(DataDir::open(&config), Err(DataDirError::Locked { .. })));
     assert!(matches!(DataDir::check(&config), Err(DataDirError::Locked { .. })));
-    drop(held);
+    drop(locked);
     DataDir::open(&config).expect("free again");
 }
 

@@ -61,20 +61,21 @@ fn populated_dir(smp: usize) -> tempfile::TempDir {
     let layout = data_dir.layout();
     let superblock = data_dir.superblock();
     let empty = |id| NewCoreDir::empty(layout.core_dir(id), superblock.log_config(CoreId(id)));
-    let mut homes: Vec<_> = (0..config.core_count()).map(empty).collect();
+    let mut core_dirs: Vec<_> = (0..config.core_count()).map(empty).collect();
     for (group, found) in sample_groups() {
-        let home = &mut homes[usize::from(ShardMap::home_core(group, config.core_count()).0)];
-        home.groups.insert(group, found);
+        let core_dir =
+            &mut core_dirs[usize::from(ShardMap::home_core(group, config.core_count()).0)];
+        core_dir.groups.insert(group, found);
         if group.0 < GROUPS {
-            create_directory(&home.directory).expect("made");
+            create_directory(&core_dir.directory).expect("made");
             for index in [90, 100] {
-                let path = home.directory.join(snapshot_name(group, Index(index)));
+                let path = core_dir.directory.join(snapshot_name(group, Index(index)));
                 fs::write(path, format!("{group} {index}")).expect("written");
             }
         }
     }
-    for home in &homes {
-        home.write(&Progress::default()).expect("written");
+    for core_dir in &core_dirs {
+        core_dir.write(&RecoveryProgress::default()).expect("written");
     }
     directory
 }
@@ -83,7 +84,7 @@ fn populated_dir(smp: usize) -> tempfile::TempDir {
 fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
     let (mut groups, mut snapshots) = (Groups::new(), BTreeMap::new());
     for core in (0..data_dir.core_count()).map(CoreId) {
-        let found = read_core(data_dir, core, &Progress::default()).expect("undamaged");
+        let found = read_core(data_dir, core, &RecoveryProgress::default()).expect("undamaged");
         groups.extend(found.groups);
         for (group, path, _) in found.snapshots {
             snapshots.insert(group, fs::read_to_string(path).expect("there"));
@@ -116,7 +117,7 @@ fn start_and_verify(directory: &Path, smp: usize) {
 }
 
 fn open_and_migrate(config: &NodeConfig) -> Result<DataDir, LoadError> {
-    migrate(config, DataDir::open(config).expect("ours"), &Progress::default())
+    migrate(config, DataDir::open(config).expect("ours"), &RecoveryProgress::default())
 }
 
 #[test]
@@ -143,13 +144,13 @@ fn groups_survive_a_change_of_segment_size() {
 fn migrate_partially(directory: &Path, steps: usize) -> bool {
     let config = test_config(directory, 3);
     let mut data_dir = DataDir::open(&config).expect("ours");
-    let rehoming =
-        LayoutMigration::plan(&config, &data_dir, &Progress::default()).expect("undamaged");
+    let migration =
+        LayoutMigration::plan(&config, &data_dir, &RecoveryProgress::default()).expect("undamaged");
     let before = data_dir.layout();
     let old = before.core_dir(0).with_extension("old");
-    let torn = |home: &NewCoreDir| {
-        let mut files = file_names(&home.directory);
-        let last = home.directory.join(files.pop().expect("it has a log"));
+    let torn = |core_dir: &NewCoreDir| {
+        let mut files = file_names(&core_dir.directory);
+        let last = core_dir.directory.join(files.pop().expect("it has a log"));
         fs::write(last, b"torn").expect("written");
     };
     let renamed = |core: u16| {
@@ -157,18 +158,18 @@ fn migrate_partially(directory: &Path, steps: usize) -> bool {
         fs::rename(&path, path.with_extension("old")).expect("renamed");
     };
     let mut plan: Vec<Box<dyn FnMut() + '_>> = Vec::new();
-    plan.push(Box::new(|| fs::create_dir(rehoming.layout.root()).expect("made")));
-    for home in &rehoming.core_dirs {
+    plan.push(Box::new(|| fs::create_dir(migration.layout.root()).expect("made")));
+    for core_dir in &migration.core_dirs {
         plan.push(Box::new(|| {
-            home.write(&Progress::default()).expect("written");
-            torn(home);
+            core_dir.write(&RecoveryProgress::default()).expect("written");
+            torn(core_dir);
         }));
         plan.push(Box::new(|| {
-            fs::remove_dir_all(&home.directory).expect("removed");
-            home.write(&Progress::default()).expect("written");
+            fs::remove_dir_all(&core_dir.directory).expect("removed");
+            core_dir.write(&RecoveryProgress::default()).expect("written");
         }));
     }
-    plan.push(Box::new(|| data_dir.switch_superblock(rehoming.superblock).expect("switched")));
+    plan.push(Box::new(|| data_dir.switch_superblock(migration.superblock).expect("switched")));
     plan.push(Box::new(|| renamed(0)));
     plan.push(Box::new(|| renamed(1)));
     plan.push(Box::new(|| fs::remove_file(old.join("segment-0.log")).expect("removed")));
@@ -198,8 +199,8 @@ fn insufficient_disk_space_changes_nothing() {
     let mut large = test_config(directory.path(), 3);
     large.segment_bytes = 1 << 50;
     let error = open_and_migrate(&large).expect_err("no disk is so large");
-    let said = error.to_string();
-    assert!(said.contains("--smp 2") && said.contains("make room"), "{said}");
+    let message = error.to_string();
+    assert!(message.contains("--smp 2") && message.contains("make room"), "{message}");
     start_and_verify(directory.path(), 2);
 }
 
@@ -240,7 +241,7 @@ fn data_loss_markers_carry_over_to_the_new_log() {
     let (before, _) = read_contents(&data_dir);
     assert!(before[&GroupId(1)].loss_kind().is_some(), "the first batch of core 1 is damaged");
     assert_eq!(before[&GroupId(2)], sample_groups()[&GroupId(2)], "another core's");
-    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("done");
+    let data_dir = migrate(&config, data_dir, &RecoveryProgress::default()).expect("done");
     let (mut after, _) = read_contents(&data_dir);
     after.retain(|group, _| !UNLOGGED_GROUPS.contains(group));
     assert_eq!(kinds(&after), kinds(&before));
@@ -267,7 +268,7 @@ fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
 /// The shard map may omit a replica that the node still hosts, or list one that it has not received yet.
 #[test]
 fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
-    let (moved_away, to_come) = (GroupId(GROUPS + 2), GroupId(GROUPS + 4));
+    let (moved_away, incoming) = (GroupId(GROUPS + 2), GroupId(GROUPS + 4));
     let directory = populated_dir(2);
     let mut config = test_config(directory.path(), 3);
     let (me, other) = (config.node, NodeId(2));
@@ -276,15 +277,15 @@ fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
     parts.nodes.push(node_info(other.0, "127.0.0.1:3", "127.0.0.1:4"));
     let info = parts.groups.iter_mut().find(|info| info.id == moved_away).expect("the last");
     (info.members, info.preferred_leader) = (vec![other], other);
-    let born_elsewhere = GroupInfo::new(to_come, vec![other], me, 3);
-    parts.groups.push(GroupInfo { members: vec![me], ..born_elsewhere });
+    let incoming_info = GroupInfo::new(incoming, vec![other], me, 3);
+    parts.groups.push(GroupInfo { members: vec![me], ..incoming_info });
     config.shard_map = ShardMap::from_parts(parts).expect("sound");
 
     let after = migrate_with_unreadable_batch(directory.path(), &config);
-    let judged = |group| after.get(&group).map(|found| (found.loss_kind(), found.retired));
+    let loss_of = |group| after.get(&group).map(|found| (found.loss_kind(), found.retired));
     let votes = Some(LossRecord::LOST_VOTES);
-    assert_eq!(judged(moved_away), Some((votes, false)), "it may have it still");
-    assert_eq!(judged(to_come), Some((votes, true)), "nothing says that it had come");
+    assert_eq!(loss_of(moved_away), Some((votes, false)), "it may have it still");
+    assert_eq!(loss_of(incoming), Some((votes, true)), "nothing says that it had come");
 }
 
 /// An earlier version had the logs of all lanes of a group on one core, and no snapshots of them.
@@ -305,12 +306,13 @@ fn legacy_layout_is_rejected_only_if_it_has_lanes() {
         parts.groups.push(GroupInfo::new(group.with_lane(lane), vec![me, other], leader, 1));
     }
     with_lanes.shard_map = ShardMap::from_parts(parts).expect("sound");
-    let error = migrate(&with_lanes, data_dir, &Progress::default()).expect_err("refused");
+    let error = migrate(&with_lanes, data_dir, &RecoveryProgress::default()).expect_err("refused");
     assert!(error.to_string().contains(&format!("sunstar ctl leave {group}")), "{error}");
 
     let data_dir = DataDir::open(&config).expect("ours");
     assert_eq!(data_dir.superblock().core_mapping, 0, "as it was");
-    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("it has no lanes");
+    let data_dir =
+        migrate(&config, data_dir, &RecoveryProgress::default()).expect("it has no lanes");
     assert_eq!(data_dir.superblock().core_mapping, Superblock::CORE_MAPPING);
     drop(data_dir);
     start_and_verify(directory.path(), 2);

@@ -51,10 +51,10 @@ fn check_io_uring(config: &NodeConfig) -> Finding {
         return Finding::ok("io_uring", "not used: the node runs on epoll, as --io-backend says");
     }
     let ring = open_io_uring(config, Features::ALL);
-    if let (Err(why), IoBackend::Auto) = (&ring, config.io_backend) {
+    if let (Err(error), IoBackend::Auto) = (&ring, config.io_backend) {
         let found =
             Finding::ok("io_uring", "not available: the node runs on epoll, which is slower");
-        return found.warn_if(true, &why.to_string());
+        return found.warn_if(true, &error.to_string());
     }
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     Finding::from_result("io_uring", ring.as_ref().map(|_| format!("available in Linux {release}")))
@@ -85,14 +85,14 @@ fn check_clock(source: Option<&str>, is_synchronized: Option<bool>) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Grade;
+    use super::super::CheckStatus;
     use super::*;
 
     #[test]
     fn only_a_clock_known_to_be_bad_draws_a_warning() {
-        assert_eq!(check_clock(Some("tsc\n"), Some(true)).grade, Grade::Ok);
-        assert_eq!(check_clock(None, None).grade, Grade::Ok);
-        assert_eq!(check_clock(Some("hpet\n"), Some(true)).grade, Grade::Warn);
-        assert_eq!(check_clock(Some("tsc\n"), Some(false)).grade, Grade::Warn);
+        assert_eq!(check_clock(Some("tsc\n"), Some(true)).grade, CheckStatus::Ok);
+        assert_eq!(check_clock(None, None).grade, CheckStatus::Ok);
+        assert_eq!(check_clock(Some("hpet\n"), Some(true)).grade, CheckStatus::Warn);
+        assert_eq!(check_clock(Some("tsc\n"), Some(false)).grade, CheckStatus::Warn);
     }
 }

@@ -18,7 +18,7 @@ use crate::data_dir::{DataDir, DataDirError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
-pub enum Grade {
+pub enum CheckStatus {
     /// The check passed.
     Ok,
     /// The node starts, but something needs attention.
@@ -27,7 +27,7 @@ pub enum Grade {
     Fail,
 }
 
-impl Grade {
+impl CheckStatus {
     /// The grade's label in a table, in capitals where it needs attention.
     pub const fn label(self) -> &'static str {
         match self {
@@ -45,7 +45,7 @@ pub struct Finding {
     /// The name of the check.
     pub name: &'static str,
     /// The severity of the result.
-    pub grade: Grade,
+    pub grade: CheckStatus,
     /// The observation and, for a warning or failure, the remedy.
     pub message: String,
 }
@@ -53,11 +53,11 @@ pub struct Finding {
 impl Finding {
     /// A check that has passed.
     pub fn ok(name: &'static str, found: impl Display) -> Self {
-        Self { name, grade: Grade::Ok, message: found.to_string() }
+        Self { name, grade: CheckStatus::Ok, message: found.to_string() }
     }
 
     fn failed(name: &'static str, error: impl Display) -> Self {
-        Self { grade: Grade::Fail, ..Self::ok(name, error) }
+        Self { grade: CheckStatus::Fail, ..Self::ok(name, error) }
     }
 
     fn from_result(name: &'static str, result: Result<impl Display, impl Display>) -> Self {
@@ -67,10 +67,10 @@ impl Finding {
     /// Adds `advice` as a warning if it `applies`, unless the check has failed already.
     #[must_use]
     pub fn warn_if(self, applies: bool, advice: &str) -> Self {
-        if !applies || self.grade == Grade::Fail {
+        if !applies || self.grade == CheckStatus::Fail {
             return self;
         }
-        Self { grade: Grade::Warn, message: format!("{}. {advice}", self.message), ..self }
+        Self { grade: CheckStatus::Warn, message: format!("{}. {advice}", self.message), ..self }
     }
 }
 
@@ -87,7 +87,7 @@ pub fn check_machine(config: &NodeConfig, duration: Micros) -> (Vec<Finding>, Op
     findings
         .push(Finding::from_result("ports", bind(config).map(|_| "all listen addresses are free")));
     findings.push(Finding::from_result("data_dir", identity.map(|()| config.data_dir.display())));
-    let (of_storage, profile) = storage::run_checks(config, duration);
-    findings.extend(of_storage);
+    let (storage_findings, profile) = storage::run_checks(config, duration);
+    findings.extend(storage_findings);
     (findings, profile)
 }

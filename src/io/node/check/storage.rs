@@ -16,7 +16,7 @@ const SPARE_SEGMENTS: u64 = 2;
 const P99_WARNING: Micros = Micros::from_millis(10);
 /// The lowest plausible median latency of a durable write. Even the fastest disks are slower.
 const PLAUSIBLE_LATENCY_MIN: Micros = Micros(6);
-/// Durable writes that should fit into an election timeout. An election takes several in a row.
+/// The number of durable writes that should fit in an election timeout. An election needs several in a row.
 const WRITES_PER_ELECTION: u64 = 10;
 
 pub(super) fn run_checks(
@@ -108,20 +108,23 @@ fn check_speed(profile: &DiskProfile, write_path: WritePath, election_timeout: M
 
 #[cfg(test)]
 mod tests {
-    use super::super::Grade;
+    use super::super::CheckStatus;
     use super::*;
     use crate::node::disk_profile::WriteStats;
 
     #[test]
     fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {
-        let with = |p99_us| {
+        let with_p99 = |p99_us| {
             let sample = WriteStats { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
             let profile = DiskProfile { durable_writes: [sample; 3] };
             check_speed(&profile, WritePath::Direct, Micros::from_secs(1))
         };
-        assert_eq!((with(900).grade, with(20_000).grade), (Grade::Ok, Grade::Warn));
-        assert!(with(2).message.contains("ignores syncs"));
-        assert!(!with(20_000).message.contains("--election-timeout-ms"));
-        assert!(with(250_000).message.contains("--election-timeout-ms 2500 "));
+        assert_eq!(
+            (with_p99(900).grade, with_p99(20_000).grade),
+            (CheckStatus::Ok, CheckStatus::Warn)
+        );
+        assert!(with_p99(2).message.contains("ignores syncs"));
+        assert!(!with_p99(20_000).message.contains("--election-timeout-ms"));
+        assert!(with_p99(250_000).message.contains("--election-timeout-ms 2500 "));
     }
 }

@@ -6,7 +6,7 @@ fn an_address_in_use_is_named_with_its_flag() {
     let address = taken.local_addr().expect("bound");
     let error = listen("--peer-addr", address).expect_err("taken");
     assert!(matches!(error, PreflightError::AddressInUse { flag: "--peer-addr", .. }), "{error}");
-    let nowhere = "203.0.113.1:1".parse().expect("an address of nobody here");
-    let error = listen("--client-addr", nowhere).expect_err("not ours");
+    let foreign = "203.0.113.1:1".parse().expect("an address of nobody here");
+    let error = listen("--client-addr", foreign).expect_err("not ours");
     assert!(matches!(error, PreflightError::ListenFailed { .. }), "{error}");
 }

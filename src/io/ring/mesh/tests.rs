@@ -69,9 +69,9 @@ fn sleeping_core_never_misses_a_message() {
         None => Ring::epoll().unwrap(),
     };
     for msg_ring in [[Some(false); 2], [Some(true); 2], [None; 2], [None, Some(true)]] {
-        let sleepers = wakers(2);
+        let core_wakers = wakers(2);
         thread::scope(|scope| {
-            for (mesh, msg_ring) in connect_cores(&sleepers).into_iter().zip(msg_ring) {
+            for (mesh, msg_ring) in connect_cores(&core_wakers).into_iter().zip(msg_ring) {
                 scope.spawn(move || exchange_messages(mesh, open(msg_ring)));
             }
         });
@@ -81,17 +81,17 @@ fn sleeping_core_never_misses_a_message() {
 /// Ping-pongs messages between two cores, so that a lost wake-up deadlocks the test.
 fn exchange_messages(mut mesh: Mesh, mut ring: Ring) {
     let other = 1 - mesh.own_core.0;
-    let bell = mesh.wakers[usize::from(mesh.own_core.0)].eventfd.clone();
+    let notifier = mesh.wakers[usize::from(mesh.own_core.0)].eventfd.clone();
     mesh.register_ring(&ring).unwrap();
-    ring.watch(0, &bell, Interest::Readable);
+    ring.watch(0, &notifier, Interest::Readable);
     for ticket in 0..2_000 {
         mesh.send(CoreId(other), numbered_message(ticket));
         mesh.flush(&mut ring);
         while mesh.prepare_to_sleep() {
             if !ring.wait_for_completions(Micros::from_secs(3_600)).is_empty() {
-                assert!(bell.reset());
+                assert!(notifier.reset());
                 assert!(mesh.wakers.iter().any(|it| it.ring_fd.get().is_none()));
-                ring.watch(0, &bell, Interest::Readable);
+                ring.watch(0, &notifier, Interest::Readable);
             }
         }
         mesh.mark_awake();

@@ -7,7 +7,7 @@ use sunstar_testbed::machine::or_stand_aside;
 use super::super::role::CloseReason;
 use super::super::socket::{BACKPRESSURE_BYTES, FLOOD_READ_BYTES, THROTTLE_AT_BYTES};
 use super::*;
-use crate::system::{Completion, Features, calls};
+use crate::system::{Completion, Features, syscall_count};
 
 /// A socket table and a ring, driven like a core's event loop.
 struct Harness {
@@ -80,14 +80,14 @@ impl Harness {
 fn the_replies_of_a_turn_take_one_system_call() {
     on_every_backend(|mut table| {
         let clients = [(); 10].map(|()| table.accept(Role::Client));
-        let before = calls::syscall_total();
+        let before = syscall_count::syscall_total();
         for (token, _) in clients.iter().chain(&clients) {
             table.socket(*token).send(b"ok".to_vec()).unwrap();
         }
         table.turn();
         // With epoll, each socket also costs one system call to send and one to watch.
         let expected = if matches!(table.ring, Ring::Epoll(_)) { 21 } else { 1 };
-        assert_eq!(calls::syscall_total() - before, expected);
+        assert_eq!(syscall_count::syscall_total() - before, expected);
         assert!(table.sockets.all_sent());
     });
 }
@@ -141,18 +141,18 @@ fn flooding_redis_client_is_read_in_bounded_chunks() {
         table.socket(token).append_input(&vec![0; THROTTLE_AT_BYTES]);
         assert_eq!(table.wait_for_input(token).unwrap().len(), THROTTLE_AT_BYTES);
         other.set_nonblocking(true).unwrap();
-        let mut left = other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap();
+        let mut remaining = other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap();
         // The multishot receive may deliver any amount of data until its cancellation takes effect.
         table.turn();
-        left -= table.socket(token).take_input().unwrap().len();
+        remaining -= table.socket(token).take_input().unwrap().len();
         for _ in 0..100 {
-            left += other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap_or(0);
+            remaining += other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap_or(0);
             let read = table.wait_for_input(token).unwrap().len();
             assert!(read <= FLOOD_READ_BYTES, "{read} bytes in one turn");
-            left -= read;
+            remaining -= read;
         }
-        while left > 0 {
-            left -= table.wait_for_input(token).unwrap().len();
+        while remaining > 0 {
+            remaining -= table.wait_for_input(token).unwrap().len();
         }
         other.write_all(b"PING").unwrap();
         assert_eq!(table.wait_for_input(token).unwrap(), b"PING");
@@ -162,11 +162,11 @@ fn flooding_redis_client_is_read_in_bounded_chunks() {
 #[test]
 fn unsent_output_is_buffered_and_pauses_reading() {
     on_every_backend(|mut table| {
-        for piece in [30_000, 300_000] {
+        for chunk_size in [30_000, 300_000] {
             let (token, mut other) = table.accept(Role::Client);
             let (mut random, mut sent) = (fastrand::Rng::with_seed(2), Vec::new());
             while table.socket(token).blocked_bytes() <= 8 * BACKPRESSURE_BYTES {
-                let mut bytes = vec![0; piece];
+                let mut bytes = vec![0; chunk_size];
                 random.fill(&mut bytes);
                 sent.extend_from_slice(&bytes);
                 table.socket(token).send(bytes).unwrap();
@@ -225,10 +225,10 @@ fn detached_socket_keeps_bytes_read_after_the_handshake() {
         let (token, mut other) = table.accept(Role::ClientGreeting);
         other.write_all(b"hello one").unwrap();
         let read = table.wait_for_input(token).unwrap();
-        let handed = table.sockets.detach(token, &read[6..]).unwrap();
+        let detached = table.sockets.detach(token, &read[6..]).unwrap();
         other.write_all(b"two").unwrap();
         table.turn();
-        let token = table.sockets.insert(handed, Role::Client).unwrap();
+        let token = table.sockets.insert(detached, Role::Client).unwrap();
         let inputs = [table.wait_for_input(token).unwrap(), table.wait_for_input(token).unwrap()];
         assert_eq!(inputs, [b"one", b"two"]);
     });

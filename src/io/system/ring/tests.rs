@@ -12,7 +12,7 @@ use super::*;
 use crate::system::BlockMemory;
 
 impl Ring {
-    /// An `io_uring` with the `wanted` features, or else `epoll`.
+    /// Creates an `io_uring` with the `wanted` features, falling back to `epoll`.
     pub(crate) fn for_test(wanted: Features) -> Self {
         Self::io_uring(8, wanted).or_else(|_| Self::epoll()).unwrap()
     }

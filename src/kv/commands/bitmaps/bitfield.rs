@@ -186,17 +186,17 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 fn execute_operation(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Option<i64> {
     let width = operation.integer_type;
     let bits = read_bits(space.entry(key).and_then(Entry::text).unwrap_or_default(), operation);
-    let held = width.decode(bits);
+    let current = width.decode(bits);
     let (number, response) = match operation.action {
-        Action::Get => return Some(held),
+        Action::Get => return Some(current),
         Action::Set(number) => {
             // As in Redis, an unsigned field takes the number's 64 bits, whatever its sign.
             let number =
                 if width.signed { i128::from(number) } else { i128::from(number.cast_unsigned()) };
-            (width.apply_overflow(number, operation.overflow)?, held)
+            (width.apply_overflow(number, operation.overflow)?, current)
         }
         Action::Increment(by) => {
-            let sum = i128::from(held) + i128::from(by);
+            let sum = i128::from(current) + i128::from(by);
             let sum = width.apply_overflow(sum, operation.overflow)?;
             (sum, sum)
         }
@@ -210,9 +210,9 @@ fn write_bits(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation, numbe
     let (first, end) = (operation.offset / 8, operation.end_offset().div_ceil(8));
     let value = space.entry(key).and_then(Entry::text).expect("made long enough before");
     let mut bytes = value.slice(first..end).into_owned();
-    for place in 0..operation.integer_type.bits as usize {
-        let at = operation.offset + place - first * 8;
-        let bit = number >> (operation.integer_type.bits as usize - 1 - place) & 1;
+    for bit_index in 0..operation.integer_type.bits as usize {
+        let at = operation.offset + bit_index - first * 8;
+        let bit = number >> (operation.integer_type.bits as usize - 1 - bit_index) & 1;
         let mask = 0x80 >> (at % 8);
         bytes[at / 8] = if bit == 1 { bytes[at / 8] | mask } else { bytes[at / 8] & !mask };
     }

@@ -8,7 +8,7 @@ use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
-use crate::calls::failure::{Failure, SYNTAX, formatted, static_error, static_limit};
+use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
@@ -19,7 +19,7 @@ const OPERAND_BYTES_MAX: usize = 64 << 20;
 /// How many bytes `BITOP` computes at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Combines the bytes of a source with those of the result so far.
+/// A bitwise operation that merges one source's bytes into the result so far.
 type CombineFn = fn(&mut [u8], &[u8]);
 
 const OR_FN: CombineFn = |result, source| zip_with(result, source, |a, b| a | b);
@@ -30,7 +30,7 @@ enum Operator {
     /// Folds all sources into a result that is initially filled with the given byte.
     Fold(u8, CombineFn),
     /// Combines the first source with the union of the other sources.
-    FirstWithRest(CombineFn),
+    FirstWithUnion(CombineFn),
     /// Keeps the bits that are set in exactly one source.
     ExactlyOne,
 }
@@ -78,29 +78,29 @@ impl Operator {
                 return Err(static_error("ERR BITOP NOT must be called with a single source key."));
             }
             _ if !rules.has_newer_options() => return Err(SYNTAX),
-            b"DIFF" => Self::FirstWithRest(|rest, first| zip_with(rest, first, |a, b| !a & b)),
-            b"DIFF1" => Self::FirstWithRest(|rest, first| zip_with(rest, first, |a, b| a & !b)),
-            b"ANDOR" => Self::FirstWithRest(AND_FN),
+            b"DIFF" => Self::FirstWithUnion(|rest, first| zip_with(rest, first, |a, b| !a & b)),
+            b"DIFF1" => Self::FirstWithUnion(|rest, first| zip_with(rest, first, |a, b| a & !b)),
+            b"ANDOR" => Self::FirstWithUnion(AND_FN),
             b"ONE" => Self::ExactlyOne,
             _ => return Err(SYNTAX),
         };
-        if matches!(operator, Self::FirstWithRest(_)) && sources < 2 {
+        if matches!(operator, Self::FirstWithUnion(_)) && sources < 2 {
             let name = name.escape_ascii();
-            return Err(formatted(format!(
+            return Err(owned_error(format!(
                 "ERR BITOP {name} must be called with at least two source keys."
             )));
         }
         Ok(operator)
     }
 
-    /// Computes a range of the result.
+    /// Computes one byte range of the `BITOP` result.
     fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Result<Vec<u8>, Failure> {
         let zeros = || vec![0; range.len()];
         match self {
             Self::Fold(neutral, join) => {
                 fold_sources(vec![neutral; range.len()], sources, range, join)
             }
-            Self::FirstWithRest(join) => fold_sources(
+            Self::FirstWithUnion(join) => fold_sources(
                 fold_sources(zeros(), &sources[1..], range, OR_FN)?,
                 &sources[..1],
                 range,

@@ -127,8 +127,8 @@ fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
         let (from, to) = (first / 8, last / 8);
         let all: usize = value.blocks(from..to + 1).map(count_ones).sum();
         let before = value.byte(from) & !(0xff_u8 >> (first % 8));
-        let behind = value.byte(to) & (0x7f_u8 >> (last % 8));
-        all - (before.count_ones() + behind.count_ones()) as usize
+        let trailing = value.byte(to) & (0x7f_u8 >> (last % 8));
+        all - (before.count_ones() + trailing.count_ones()) as usize
     });
     reply.count(count);
     Ok(())

@@ -1,4 +1,4 @@
-//! Invites clients queued behind a reservation to share its transaction (`guests`) if the key has enough elements.
+//! Invites the clients blocked on a reserved key to join the first one's transaction, if there are enough elements.
 //!
 //! An invitation changes no state and guarantees nothing. So it is sent once, at the end of a log entry, however often
 //! the reservation changed hands, and it is harmless if the reservation was rolled back.
@@ -12,12 +12,12 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, Name};
 use sunstar_txn::guests::INVITED_PREFIX;
 
-use super::lines::{queue_members, waiter_for_member};
 use super::reservations::owner_id;
-use super::watchers::{can_batch, is_watcher};
+use super::wait_queues::{queue_members, waiter_for_member};
+use super::watchers::{can_join_txn, is_watcher};
 use crate::calls::Args;
 use crate::state::State;
-use crate::state::waiters::{PausedQueue, Waiter, wakeup_token};
+use crate::state::waiters::{PausedWaitQueue, Waiter, wakeup_token};
 
 /// The limit on blocked clients per key and log entry that are invited to share a transaction.
 const INVITED_WAITERS_MAX: usize = 1_024;
@@ -26,15 +26,19 @@ const INVITED_WAITERS_MAX: usize = 1_024;
 const SCANNED_WAITERS_MAX: usize = 4 * INVITED_WAITERS_MAX;
 
 /// Queues the notices that invite blocked clients to share a transaction, at the end of a log entry.
-pub(crate) fn send_invitations(state: &mut State) {
-    while let Some(stopped) = state.paused_wait_queues.pop_first() {
-        invite_waiters(&state.tables, &stopped, &mut state.wakeups);
+pub(crate) fn invite_paused_queues(state: &mut State) {
+    while let Some(paused) = state.paused_wait_queues.pop_first() {
+        invite_waiters(&state.tables, &paused, &mut state.wakeups);
     }
 }
 
 /// Invites one blocked client per spare element to share the transaction, stopping at the first that cannot share.
-fn invite_waiters(tables: &SlotTables, stopped: &PausedQueue, notices: &mut Vec<(u64, Vec<u8>)>) {
-    let &PausedQueue { queue_id, database, ref key } = stopped;
+fn invite_waiters(
+    tables: &SlotTables,
+    paused: &PausedWaitQueue,
+    notices: &mut Vec<(u64, Vec<u8>)>,
+) {
+    let &PausedWaitQueue { queue_id, database, ref key } = paused;
     let entry = tables.live_entry(Slot::of_key(key), Name { database, ..Name::of_key(key) });
     let elements = entry.and_then(Entry::collection).map_or(0, |it| it.len());
     let Some(members) = queue_members(tables, queue_id) else { return };
@@ -46,14 +50,14 @@ fn invite_waiters(tables: &SlotTables, stopped: &PausedQueue, notices: &mut Vec<
         Some((name, waiter.filter(|it| it.has_lease(tables, slot) && !is_woken(name))?))
     });
     // A client that has joined a transaction has two adjacent queue entries, so skip the second.
-    let mut follows_guest = false;
+    let mut follows_joiner = false;
     let clients = waiters
-        .filter(|(_, it)| !std::mem::replace(&mut follows_guest, it.has_joined_transaction()));
+        .filter(|(_, it)| !std::mem::replace(&mut follows_joiner, it.has_joined_transaction()));
     for (name, waiter) in clients.take(elements.saturating_sub(1).min(INVITED_WAITERS_MAX)) {
         if !is_watcher(&waiter) {
             continue;
         }
-        let Some(position) = key_position(&waiter, key).filter(|_| can_batch(name)) else {
+        let Some(position) = key_position(&waiter, key).filter(|_| can_join_txn(name)) else {
             return;
         };
         notices.push((

@@ -9,21 +9,21 @@
 //!
 //! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it. A waiter for keys of
 //! several slots is queued in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`, and
-//! its gateway continues with `watchers`, which can share one transaction (`guests`).
+//! its gateway continues with `watchers`, which can share one transaction (`shared_pops`).
 //!
 //! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after a
 //! few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
 //! keeps its place, and tries again when it is renewed. Elements popped for a disconnected client are pushed back
-//! (`returns`).
+//! (`push_back`).
 
-mod guests;
+mod awaited_keys;
+pub(crate) mod deleted_streams;
 pub(crate) mod invitations;
-mod lines;
-pub(crate) mod lost;
-mod owed;
+mod push_back;
 mod records;
 mod reservations;
-mod returns;
+mod shared_pops;
+mod wait_queues;
 mod watchers;
 
 use sunstar_base::call::{arguments_of, call_of};
@@ -34,21 +34,21 @@ use sunstar_store::indexes::LockMode;
 use sunstar_txn::guests::JOIN_STEP;
 use sunstar_txn::locks::WaitNotice;
 
-pub(super) use self::guests::pop_and_serve_waiters;
-pub(super) use self::lines::has_watchers;
-use self::lines::{
-    deliver_reply, dequeue, enqueue, ensure_capacity, next_renewal, remove_waiter, waiter_at_rank,
-};
-pub(super) use self::owed::AwaitedKeys;
+pub(super) use self::awaited_keys::AwaitedKeys;
 use self::records::ID_BYTES_MAX;
 use self::reservations::LOWEST_PRIORITY;
+pub(super) use self::shared_pops::pop_and_serve_waiters;
+pub(super) use self::wait_queues::has_watchers;
+use self::wait_queues::{
+    deliver_reply, dequeue, enqueue, ensure_capacity, next_renewal, remove_waiter, waiter_at_rank,
+};
 pub(super) use self::watchers::{answer_watcher, unwatch, watch};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
-use crate::calls::wait::{Attempt, Wait, queue_id_of};
-use crate::calls::{Outcome, whole};
+use crate::calls::wait::{WaitAttempt, WaitCondition, queue_id_of};
+use crate::calls::{Outcome, atomicity};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, record_name, wakeup_token};
 
@@ -64,7 +64,7 @@ const STREAM_COPY_BYTES_MAX: i64 = 16 << 20;
 const SERVE_GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// Handles the internal `BLOCK` call, by which a gateway manages a blocking command's wait:
-/// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…` or `BLOCK JOIN id seat command…`.
+/// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…` or `BLOCK JOIN id join-info command…`.
 pub(super) fn handle_block(
     space: &mut Keyspace<'_>,
     step: &[u8],
@@ -74,12 +74,12 @@ pub(super) fn handle_block(
 ) -> Outcome {
     let may_return = space.rules().returns_elements();
     if step == b"PUSH" && may_return {
-        return returns::push_back(space, command, reply);
+        return push_back::push_back(space, command, reply);
     }
-    if let (JOIN_STEP, [seat, command @ ..]) = (step, command)
+    if let (JOIN_STEP, [join_info, command @ ..]) = (step, command)
         && space.rules().serves_guests()
     {
-        return join_transaction(space, id, seat, command, reply);
+        return join_transaction(space, id, join_info, command, reply);
     }
     if id.len() > ID_BYTES_MAX || !Call::resolve(space, command).blocks(space) {
         return Err(SYNTAX);
@@ -110,7 +110,7 @@ fn run_subcommand(
         (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
             return Err(static_error(signal::WAIT_FORGOTTEN));
         }
-        // A wait to share another client's transaction is cancelled instead of renewed, because the offer is stale by now.
+        // A client waiting to join another's transaction is cancelled, not renewed, because its invitation is stale by now.
         (b"RENEW", Some(waiter)) if waiter.reply.is_empty() && !waiter.has_joined_transaction() => {
             return renew_wait(space, name, waiter, reply);
         }
@@ -118,14 +118,14 @@ fn run_subcommand(
         (b"RENEW" | b"CANCEL", Some(waiter))
             if may_return && waiter.reply.len() > space.reply_bytes_max() =>
         {
-            returns::undo_pop(space, command, &waiter);
-            reply.error(whole::reply_too_long(space).message());
+            push_back::undo_pop(space, command, &waiter);
+            reply.error(atomicity::reply_too_long(space).message());
             remove_waiter(space, name, &waiter);
         }
         (b"RENEW" | b"CANCEL" | b"RETURN", Some(waiter)) => {
-            let is_void = waiter.reply.is_empty()
-                || step == b"RETURN" && returns::undo_pop(space, command, &waiter);
-            reply.push_raw(if is_void { b"+CANCELLED\r\n" } else { &waiter.reply });
+            let is_cancelled = waiter.reply.is_empty()
+                || step == b"RETURN" && push_back::undo_pop(space, command, &waiter);
+            reply.push_raw(if is_cancelled { b"+CANCELLED\r\n" } else { &waiter.reply });
             remove_waiter(space, name, &waiter);
         }
         _ => return Err(SYNTAX),
@@ -139,8 +139,8 @@ fn start_wait(
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let Some(Wait { queue_ids: queues, stream_positions: stream_ids, deadline }) =
-        try_command(space, command, Attempt::First, reply)?
+    let Some(WaitCondition { queue_ids: queues, stream_positions: stream_ids, deadline }) =
+        try_command(space, command, WaitAttempt::First, reply)?
     else {
         return Ok(());
     };
@@ -170,11 +170,12 @@ fn join_transaction(
     if is_long || command.is_empty() || space.record(&name).is_some() {
         return Err(SYNTAX);
     }
-    match guests::enqueue_joining_waiter(space, &name, join_info, command)? {
-        Some(line) => {
-            let (queues, join_info) = (vec![line], join_info.to_vec());
-            let guest = Waiter { deadline: u64::MAX, queues, join_info, call, ..Waiter::default() };
-            enqueue_and_reply(space, &name, guest, reply);
+    match shared_pops::enqueue_joining_waiter(space, &name, join_info, command)? {
+        Some(queue_id) => {
+            let (queues, join_info) = (vec![queue_id], join_info.to_vec());
+            let joiner =
+                Waiter { deadline: u64::MAX, queues, join_info, call, ..Waiter::default() };
+            enqueue_and_reply(space, &name, joiner, reply);
         }
         None => reply.null_array(),
     }
@@ -182,7 +183,8 @@ fn join_transaction(
 }
 
 fn renew_wait(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Reply) -> Outcome {
-    let attempt = if space.now_ms() < waiter.deadline { Attempt::Retry } else { Attempt::Last };
+    let attempt =
+        if space.now_ms() < waiter.deadline { WaitAttempt::Retry } else { WaitAttempt::Last };
     if retry_waiter(space, &waiter, attempt, reply)? {
         remove_waiter(space, name, &waiter);
     } else {
@@ -215,25 +217,25 @@ pub(super) fn serve_waiters(space: &mut Keyspace<'_>) {
 
 /// Serves the waiters of one key while it has elements. `before`: the size of the tables when the call began to serve.
 fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, serial: &mut u32) {
-    let (line, mut rank) = (queue_id_of(kind, space.scope.database, key), 0);
+    let (queue_id, mut rank) = (queue_id_of(kind, space.scope.database, key), 0);
     let bytes_max = space.tables().v3_memory_bytes() + STREAM_COPY_BYTES_MAX;
     while (kind != Kind::Stream || space.tables().v3_memory_bytes() < bytes_max)
         && (space.tables().memory() <= before + SERVE_GROWTH_BYTES_MAX
             || !space.rules().bounds_serving_waiters())
         && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
         && !reservations::is_reserved_exclusively(space, key)
-        && let Some((slot, name, waiter)) = waiter_at_rank(space, line, rank)
+        && let Some((slot, name, waiter)) = waiter_at_rank(space, queue_id, rank)
     {
         *serial += 1;
         let ready = DatabaseKey { database: space.scope.database, key };
-        let origin = returns::capture_pop_origin(space, key, line, *serial);
+        let origin = push_back::capture_pop_origin(space, key, queue_id, *serial);
         space.in_scope(slot, Scope::default(), |space| {
             let has_ended = waiter.is_none_or(|waiter| {
                 maybe_serve_waiter(space, &name, Waiter { origin, ..waiter }, ready)
             });
             // A wait queue in a fully locked slot cannot be changed, so finished waiters keep their positions.
             if has_ended && space.tables().serves(Slot::of_key(key)) {
-                dequeue(space, &name, &[line]);
+                dequeue(space, &name, &[queue_id]);
             } else {
                 rank += 1;
             }
@@ -252,7 +254,7 @@ fn maybe_serve_waiter(
     let tried = match waiter.has_lease(space.tables(), space.slot) {
         false => Ok(false),
         true if waiter.has_joined_transaction() => {
-            guests::serve_or_reply_null(space, name, waiter);
+            shared_pops::serve_or_reply_null(space, name, waiter);
             return true;
         }
         true if watchers::is_watcher(&waiter) => {
@@ -260,7 +262,7 @@ fn maybe_serve_waiter(
             return false;
         }
         true if space.tables().is_slot_locked(space.slot) => Err(Failure::Locked),
-        true => retry_waiter(space, &waiter, Attempt::Retry, &mut reply),
+        true => retry_waiter(space, &waiter, WaitAttempt::Retry, &mut reply),
     };
     if !matches!(tried, Ok(true)) {
         if matches!(tried, Err(Failure::Locked)) && space.rules().locks_keys() {
@@ -274,7 +276,7 @@ fn maybe_serve_waiter(
         return false;
     }
     if is_planted(PlantedBug::WaiterServedTwice) {
-        _ = retry_waiter(space, &waiter, Attempt::Retry, &mut Reply::default());
+        _ = retry_waiter(space, &waiter, WaitAttempt::Retry, &mut Reply::default());
     }
     deliver_reply(space, name, waiter, reply.into_bytes());
     true
@@ -284,7 +286,7 @@ fn maybe_serve_waiter(
 fn retry_waiter(
     space: &mut Keyspace<'_>,
     waiter: &Waiter,
-    attempt: Attempt,
+    attempt: WaitAttempt,
     reply: &mut Reply,
 ) -> Result<bool, Failure> {
     space.stream_positions.clone_from(&waiter.stream_ids);
@@ -297,16 +299,16 @@ fn retry_waiter(
 fn try_command(
     space: &mut Keyspace<'_>,
     command: &[&[u8]],
-    attempt: Attempt,
+    attempt: WaitAttempt,
     reply: &mut Reply,
-) -> Result<Option<Wait>, Failure> {
-    space.blocking = attempt;
+) -> Result<Option<WaitCondition>, Failure> {
+    space.wait_attempt = attempt;
     let Err(failure) = space.call(command, reply) else { return Ok(None) };
     reply.truncate(0);
     match failure {
         Failure::WouldBlock(wait) => return Ok(Some(*wait)),
         Failure::Locked if is_planted(PlantedBug::HeldPopWaits) => {
-            return Ok(Some(Wait::new(0, Kind::List, &[], 0)));
+            return Ok(Some(WaitCondition::new(0, Kind::List, &[], 0)));
         }
         Failure::Locked | Failure::NoMemory(_) => return Err(failure),
         // The gateway continues the wait across groups, so it needs the stream IDs that `$` resolved to.

@@ -9,21 +9,21 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_txn::encoding::{take_argument, take_word};
-use sunstar_txn::guests::{FIRST_WAITER, JOINABLE_ID_SUFFIX};
-use sunstar_txn::locks::{KEY_READY, LOCKS_COMMAND, WaitNotice};
+use sunstar_txn::guests::{FIRST_WAITER_PREFIX, JOINABLE_ID_SUFFIX};
+use sunstar_txn::locks::{KEY_READY_PREFIX, LOCKS_COMMAND, WaitNotice};
 
-use super::lines::{enqueue, ensure_capacity, next_renewal, remove_waiter, slot_queue_id};
 use super::records::{ID_BYTES_MAX, locate_queue};
 use super::reservations;
+use super::wait_queues::{enqueue, ensure_capacity, next_renewal, remove_waiter, slot_queue_id};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::key_usage::{KeyUsage, LockRole};
 use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
-use crate::calls::usage::{KeyUsage, LockRole};
-use crate::calls::wait::{Attempt, queue_id_of};
+use crate::calls::wait::{WaitAttempt, queue_id_of};
 use crate::calls::{Args, Outcome};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::{PausedQueue, Waiter, record_name, wakeup_token};
+use crate::state::waiters::{PausedWaitQueue, Waiter, record_name, wakeup_token};
 
 /// A blocking command, restricted to the client's keys in this group.
 struct WatchedCommand<'a> {
@@ -39,16 +39,17 @@ struct WatchedCommand<'a> {
 pub(crate) fn watch(
     space: &mut Keyspace<'_>,
     id: &[u8],
-    since: u64,
+    start_time: u64,
     is_last: bool,
     command: &[&[u8]],
 ) -> Result<Option<usize>, Failure> {
-    let watch = WatchedCommand::parse(space, since, command)
+    let watch = WatchedCommand::parse(space, start_time, command)
         .filter(|_| id.len() <= ID_BYTES_MAX)
         .ok_or(MALFORMED)?;
     let (name, slots) = (record_name(id), watch.keys.iter().map(|key| Slot::of_key(key)));
-    let own = watch.keys.iter().map(|key| queue_id_of(watch.kind, watch.call.scope.database, key));
-    let mut queues: Vec<_> = own.chain(slots.clone().map(slot_queue_id)).collect();
+    let queue_ids =
+        watch.keys.iter().map(|key| queue_id_of(watch.kind, watch.call.scope.database, key));
+    let mut queues: Vec<_> = queue_ids.chain(slots.clone().map(slot_queue_id)).collect();
     queues.dedup();
     slots.clone().try_for_each(|slot| space.check_slot_served(slot))?;
     if space.record(&name).is_none() {
@@ -65,7 +66,7 @@ pub(crate) fn watch(
     } else if is_last {
         watch.check_key_locks(space)?;
     }
-    let call = [call_of([LOCKS_COMMAND, &since.to_le_bytes()]), call_of(command)].concat();
+    let call = [call_of([LOCKS_COMMAND, &start_time.to_le_bytes()]), call_of(command)].concat();
     let deadline =
         if ready.is_some_and(|at| watch.reservation_ends_lease(space, at)) { 0 } else { u64::MAX };
     enqueue(space, &name, &mut Waiter { deadline, queues, call, ..Waiter::default() });
@@ -83,7 +84,7 @@ pub(crate) fn answer_watcher(
     let pause_ms = left_ms.min(next_renewal(space.now_ms()) - space.now_ms());
     let pause_ms = pause_ms.min(space.unblocks_in_ms.unwrap_or(u64::MAX));
     reply.push_raw(&match ready {
-        Some(position) => ready_notice(space, id, position),
+        Some(position) => reserved_notice(space, id, position),
         None => WaitNotice { token: wakeup_token(&record_name(id)), pause_ms }.encode(),
     });
 }
@@ -115,9 +116,9 @@ pub(super) fn wake_watcher(
         return;
     }
     let args = arguments_of(&waiter.call).unwrap_or_default();
-    let [_, mut since, ref command @ ..] = args[..] else { return };
-    let Some(watch) =
-        take_word(&mut since).and_then(|since| WatchedCommand::parse(space, since, command))
+    let [_, mut start_time, ref command @ ..] = args[..] else { return };
+    let Some(watch) = take_word(&mut start_time)
+        .and_then(|start_time| WatchedCommand::parse(space, start_time, command))
     else {
         return;
     };
@@ -127,7 +128,7 @@ pub(super) fn wake_watcher(
         return;
     };
     watch.reserve(space, name, at);
-    let notice = ready_notice(space, name, at);
+    let notice = reserved_notice(space, name, at);
     space.state_mut().wakeups.push((wakeup_token(name), notice));
     if watch.reservation_ends_lease(space, at) {
         end_lease(space, name, waiter);
@@ -192,8 +193,8 @@ impl<'a> WatchedCommand<'a> {
         if self.kind != Kind::Stream && space.rules().serves_guests() {
             let DatabaseKey { database, key } = key;
             let queue_id = queue_id_of(self.kind, database, key);
-            let stopped = PausedQueue { queue_id, database, key: key.to_vec() };
-            space.state_mut().paused_wait_queues.insert(stopped);
+            let paused = PausedWaitQueue { queue_id, database, key: key.to_vec() };
+            space.state_mut().paused_wait_queues.insert(paused);
         }
     }
 
@@ -205,10 +206,10 @@ impl<'a> WatchedCommand<'a> {
         let (savepoint, mut reply) = (space.state_mut().savepoint(), space.inner_reply(Vec::new()));
         let before =
             (std::mem::take(&mut space.ready_keys), space.adds_data, space.state().lookups.get());
-        (space.blocking, space.stream_positions) = (Attempt::Retry, Vec::new());
+        (space.wait_attempt, space.stream_positions) = (WaitAttempt::Retry, Vec::new());
         let ready_in_ms = space.unblocks_in_ms.take();
         let (outcome, _) = space
-            .with_usage(KeyUsage::new(LockRole::Exempt), |space| space.call(&args, &mut reply));
+            .with_key_usage(KeyUsage::new(LockRole::Exempt), |space| space.call(&args, &mut reply));
         space.state_mut().roll_back(savepoint);
         space.unblocks_in_ms = space.unblocks_in_ms.into_iter().chain(ready_in_ms).min();
         (space.ready_keys, space.adds_data) = (before.0, before.1);
@@ -221,13 +222,16 @@ impl<'a> WatchedCommand<'a> {
     }
 }
 
-pub(super) fn can_batch(name: &[u8]) -> bool {
+pub(super) fn can_join_txn(name: &[u8]) -> bool {
     name.ends_with(JOINABLE_ID_SUFFIX.as_bytes())
 }
 
 /// Encodes the notice to a watcher that the key at `position` is reserved for it.
-fn ready_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
-    let head =
-        if space.rules().serves_guests() && can_batch(name) { FIRST_WAITER } else { KEY_READY };
+fn reserved_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
+    let head = if space.rules().serves_guests() && can_join_txn(name) {
+        FIRST_WAITER_PREFIX
+    } else {
+        KEY_READY_PREFIX
+    };
     [head, format!("{position}\r\n").as_bytes()].concat()
 }

@@ -1,4 +1,4 @@
-//! Commands that are the same for several types of collection.
+//! Command handlers shared by several collection types.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
 
-/// One call of a scan ends after this many elements or bytes.
+/// The limits on the elements and bytes of one `HSCAN`, `SSCAN` or `ZSCAN` call.
 const SCAN_COUNT_MAX: usize = 10_000;
 const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 8;
 
@@ -159,10 +159,10 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             continue;
         }
         match *options.split_off_first().ok_or(SYNTAX)? {
-            given if is_arg(word, "COUNT") && parse_int(given)? > 0 => {
-                count = abs_usize(parse_int(given)?);
+            value if is_arg(word, "COUNT") && parse_int(value)? > 0 => {
+                count = abs_usize(parse_int(value)?);
             }
-            given if is_arg(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
+            value if is_arg(word, "MATCH") => pattern = Some(value).filter(|it| *it != b"*"),
             _ => return Err(SYNTAX),
         }
     }

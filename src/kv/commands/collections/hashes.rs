@@ -109,9 +109,9 @@ fn get_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 fn hincrby(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let by = parse_int(args[3])?;
     space.modify(args[1], Hash, |hash| {
-        let held = hash.get(args[2]).map_or(Some(0), number::to_i64);
-        let held = held.ok_or(static_error("ERR hash value is not an integer"))?;
-        let sum = held
+        let current = hash.get(args[2]).map_or(Some(0), number::to_i64);
+        let current = current.ok_or(static_error("ERR hash value is not an integer"))?;
+        let sum = current
             .checked_add(by)
             .ok_or(static_error("ERR increment or decrement would overflow"))?;
         hash.put_keep_ttl(args[2], sum.to_string().as_bytes());
@@ -128,12 +128,13 @@ fn hincrbyfloat(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
     }
     let by = Decimal::parse(args[3]).ok_or(NOT_A_FLOAT)?;
     space.modify(args[1], Hash, |hash| {
-        let held = hash.get(args[2]).unwrap_or(b"0");
-        if number::is_infinite(held) {
+        let current = hash.get(args[2]).unwrap_or(b"0");
+        if number::is_infinite(current) {
             return Err(NOT_FINITE_ERROR);
         }
-        let held = Decimal::parse(held).ok_or(static_error("ERR hash value is not a float"))?;
-        let sum = held.plus(by).ok_or(NOT_FINITE_ERROR)?.text();
+        let current =
+            Decimal::parse(current).ok_or(static_error("ERR hash value is not a float"))?;
+        let sum = current.checked_add(by).ok_or(NOT_FINITE_ERROR)?.text();
         hash.put_keep_ttl(args[2], sum.as_bytes());
         reply.bulk(sum.as_bytes());
         Ok(())

@@ -130,16 +130,16 @@ fn lpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let (mut search, mut count) = (ListSearch::default(), None);
     for option in args[3..].chunks(2) {
         match *option {
-            [word, given] if is_arg(word, "RANK") => {
-                let (rank, reverse) = parse_signed(given)?;
+            [word, value] if is_arg(word, "RANK") => {
+                let (rank, reverse) = parse_signed(value)?;
                 (search.skip_count, search.reverse) =
                     (rank.checked_sub(1).ok_or(RANK_ZERO_ERROR)?, reverse);
             }
-            [word, given] if is_arg(word, "COUNT") => {
-                count = Some(at_least(0, given, "ERR COUNT can't be negative")?);
+            [word, value] if is_arg(word, "COUNT") => {
+                count = Some(at_least(0, value, "ERR COUNT can't be negative")?);
             }
-            [word, given] if is_arg(word, "MAXLEN") => {
-                search.comparisons_max = at_least(0, given, "ERR MAXLEN can't be negative")?;
+            [word, value] if is_arg(word, "MAXLEN") => {
+                search.comparisons_max = at_least(0, value, "ERR MAXLEN can't be negative")?;
             }
             _ => return Err(SYNTAX),
         }

@@ -12,7 +12,7 @@ use crate::calls::arguments::{End, NO_KEYS_ERROR, at_least, is_arg, parse_pop_co
 use crate::calls::failure::{Failure, SYNTAX, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::wait::{Attempt, Wait};
+use crate::calls::wait::{WaitAttempt, WaitCondition};
 use crate::calls::{Args, Outcome, float};
 
 const LIST_END_KEYWORDS: [&str; 2] = ["LEFT", "RIGHT"];
@@ -78,8 +78,8 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     let (end, mut count) = (End::parse(end, ends)?, None);
     for option in options.chunks(2) {
         match *option {
-            [word, given] if is_arg(word, "COUNT") && count.is_none() => {
-                count = Some(at_least(1, given, "ERR count should be greater than 0")?);
+            [word, value] if is_arg(word, "COUNT") && count.is_none() => {
+                count = Some(at_least(1, value, "ERR count should be greater than 0")?);
             }
             _ => return Err(SYNTAX),
         }
@@ -107,8 +107,8 @@ pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     };
     let timeout = args.last().copied().filter(|_| args.command.has(Flags::BLOCKING));
     if first_nonempty_key(space, List, &args[1..2], timeout)?.is_none() {
-        match space.blocking {
-            Attempt::Last => reply.null_array(),
+        match space.wait_attempt {
+            WaitAttempt::Last => reply.null_array(),
             _ => reply.null(),
         }
         return Ok(());
@@ -157,16 +157,18 @@ fn first_nonempty_key<'k>(
         match space.collection(key, kind) {
             Ok(found) if !found.is_empty() => return Ok(Some(key)),
             // A wrong type is an error only at first: a client that is already blocked keeps waiting.
-            Err(failure) if matches!(space.blocking, Attempt::NoWait | Attempt::First) => {
+            Err(failure)
+                if matches!(space.wait_attempt, WaitAttempt::NoWait | WaitAttempt::First) =>
+            {
                 return Err(failure);
             }
             _ => {}
         }
     }
-    match (deadline, space.blocking) {
-        (Some(deadline), Attempt::First | Attempt::Retry) => Err(Failure::WouldBlock(Box::new(
-            Wait::new(space.scope.database, kind, keys, deadline),
-        ))),
+    match (deadline, space.wait_attempt) {
+        (Some(deadline), WaitAttempt::First | WaitAttempt::Retry) => Err(Failure::WouldBlock(
+            Box::new(WaitCondition::new(space.scope.database, kind, keys, deadline)),
+        )),
         _ => Ok(None),
     }
 }

@@ -1,4 +1,4 @@
-//! Ranges of sorted sets: by rank, by score or by name. Each becomes a range of ranks in logarithmic time.
+//! Sorted set range commands. A range by rank, score or name is converted to ranks in logarithmic time.
 
 use std::ops::Range;
 
@@ -22,11 +22,11 @@ enum By {
 
 enum Interval<'a> {
     Indexes(i64, i64),
-    Between(Endpoint<'a>, Endpoint<'a>),
+    Between(RangeBound<'a>, RangeBound<'a>),
 }
 
 /// A bound of a sorted set range. `true` places the bound after equal elements instead of before them.
-enum Endpoint<'a> {
+enum RangeBound<'a> {
     End(End),
     Score(f64, bool),
     Lex(&'a [u8], bool),
@@ -157,11 +157,12 @@ impl<'a> Interval<'a> {
     fn parse(by: By, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
         Ok(match by {
             By::Rank => Self::Indexes(parse_int(min)?, parse_int(max)?),
-            By::Score => {
-                Self::Between(Endpoint::parse_score(min, false)?, Endpoint::parse_score(max, true)?)
-            }
+            By::Score => Self::Between(
+                RangeBound::parse_score(min, false)?,
+                RangeBound::parse_score(max, true)?,
+            ),
             By::Lex => {
-                Self::Between(Endpoint::parse_lex(min, false)?, Endpoint::parse_lex(max, true)?)
+                Self::Between(RangeBound::parse_lex(min, false)?, RangeBound::parse_lex(max, true)?)
             }
         })
     }
@@ -177,7 +178,7 @@ impl<'a> Interval<'a> {
     }
 }
 
-impl<'a> Endpoint<'a> {
+impl<'a> RangeBound<'a> {
     fn parse_score(text: &[u8], is_max: bool) -> Result<Self, Failure> {
         let excluded = text.strip_prefix(b"(");
         let score = float::parse_lenient(excluded.unwrap_or(text));

@@ -1,9 +1,9 @@
-//! Set commands, except the unions, intersections and differences in `algebra`.
+//! Set commands, except the unions, intersections and differences in `set_operations`.
 
 use sunstar_commands::SetCommand;
 use sunstar_store::collection::Kind::Set;
 
-use super::{algebra, elements};
+use super::{elements, set_operations};
 use crate::calls::arguments::parse_pop_count;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -19,7 +19,7 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
         | SetCommand::SINTERCARD
         | SetCommand::SINTERSTORE
         | SetCommand::SUNION
-        | SetCommand::SUNIONSTORE => algebra::evaluate,
+        | SetCommand::SUNIONSTORE => set_operations::evaluate,
         SetCommand::SISMEMBER | SetCommand::SMISMEMBER => elements::contains,
         SetCommand::SMEMBERS => smembers,
         SetCommand::SMOVE => smove,

@@ -1,9 +1,9 @@
-//! Sorted set commands on individual members. See also `ranges`, `pops` and `algebra`.
+//! Sorted set commands on individual members. See also `ranges`, `pops` and `set_operations`.
 
 use sunstar_commands::{Id, SortedSetCommand};
 use sunstar_store::collection::Kind::SortedSet;
 
-use super::{algebra, elements, pops, ranges};
+use super::{elements, pops, ranges, set_operations};
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
@@ -23,7 +23,7 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
         | SortedSetCommand::ZINTERCARD
         | SortedSetCommand::ZINTERSTORE
         | SortedSetCommand::ZUNION
-        | SortedSetCommand::ZUNIONSTORE => algebra::evaluate,
+        | SortedSetCommand::ZUNIONSTORE => set_operations::evaluate,
         SortedSetCommand::ZMSCORE | SortedSetCommand::ZSCORE => zscore,
         SortedSetCommand::ZPOPMAX | SortedSetCommand::ZPOPMIN => pops::pop_sorted_set,
         SortedSetCommand::ZRANDMEMBER => elements::random_elements,
@@ -70,9 +70,9 @@ pub(crate) fn zadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let scores = std::iter::once(first).chain(further.ok_or(NOT_A_FLOAT)?);
     space.modify(args[1], SortedSet, |set| {
         let (mut count, mut new) = (0, None);
-        for ([_, member], given) in pairs.iter().zip(scores) {
+        for ([_, member], input) in pairs.iter().zip(scores) {
             let old = set.score(member);
-            new = options.new_score(old, given)?;
+            new = options.new_score(old, input)?;
             if let Some(score) = new.filter(|_| new != old) {
                 set.set_score(member, score);
                 count += usize::from(old.is_none() || options.counts_changed);
@@ -121,9 +121,9 @@ impl ZaddOptions {
     }
 
     /// Returns the member's new score, unless an option rules it out.
-    fn new_score(self, old: Option<f64>, given: f64) -> Result<Option<f64>, Failure> {
-        let Some(old) = old else { return Ok((!self.only_present).then_some(given)) };
-        let new = if self.is_increment { old + given } else { given };
+    fn new_score(self, old: Option<f64>, input: f64) -> Result<Option<f64>, Failure> {
+        let Some(old) = old else { return Ok((!self.only_present).then_some(input)) };
+        let new = if self.is_increment { old + input } else { input };
         if self.only_new || self.only_greater && new <= old || self.only_less && new >= old {
             return Ok(None);
         }

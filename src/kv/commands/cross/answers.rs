@@ -7,7 +7,7 @@ use crate::calls::Outcome;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::locks::conflicts::Conflict;
-use crate::locks::queue::WantedKeys;
+use crate::locks::queue::WantedLocks;
 
 pub(crate) fn write_answer(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
     reply.push_raw(&answer.to_bytes());
@@ -26,7 +26,7 @@ pub(crate) fn write_commit_header(
     reply.len()
 }
 
-/// Writes `Busy` or `Draining`, followed by the lock that the coordinator must wait for.
+/// Rejects a transaction step with `Busy` or `Draining`, followed by the lock that the coordinator must wait for.
 pub(crate) fn reject(
     space: &Keyspace<'_>,
     answer: &Answer<'_>,
@@ -34,7 +34,7 @@ pub(crate) fn reject(
     reply: &mut Reply,
 ) -> Outcome {
     write_answer(reply, answer)?;
-    let wanted = WantedKeys { awaited_owner: conflict.owner, keys: vec![conflict.key] };
+    let wanted = WantedLocks { awaited_owner: conflict.owner, keys: vec![conflict.key] };
     reply.push_raw(&wanted.into_bytes(space.tables()));
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Runs a *grouped* transaction step, which covers a whole group: each request in its keys' slot, a script in all slots.
 //!
 //! A script runs once. Only its writes are prepared, so the commit needs neither the interpreter nor the source. The
-//! step is aborted (*strays*) if the writes cannot replace the script, if it runs long, or if it needs another group.
-//! The gateway then runs it instead.
+//! step is aborted if the writes cannot replace the script, if it runs long, or if it needs another group. The gateway
+//! then runs it instead.
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
@@ -11,14 +11,14 @@ use sunstar_commands::Id;
 use sunstar_commands::script_notes::MONITOR_FLAG;
 use sunstar_meter as meter;
 
-use super::elsewhere::is_nonlocal_sort;
 use super::prepared::{ExecutionContext, RANDOM_STRIDE_BITS, WriteSet};
 use super::requests::request_verbatim;
+use super::split::is_nonlocal_sort;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
+use crate::calls::key_usage::GroupWideStep;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::usage::GroupWideStep;
 use crate::calls::{Args, Outcome, work};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -110,10 +110,10 @@ fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
 
 /// Sends a script to the group that has its keys. Aborts under `MONITOR`, whose output would be out of order.
 fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let keepers = space.remote_calls.as_ref().and_then(|remote| remote.record_slots.as_ref());
-    let keeper_of = |slot| keepers.and_then(|it| it.delegate_of(slot));
+    let delegates = space.remote_calls.as_ref().and_then(|remote| remote.record_slots.as_ref());
+    let delegate_of = |slot| delegates.and_then(|it| it.delegate_of(slot));
     let mut slots = args.keys().map(Slot::of_key);
-    let slot = slots.next().filter(|&first| slots.all(|it| keeper_of(it) == keeper_of(first)));
+    let slot = slots.next().filter(|&first| slots.all(|it| delegate_of(it) == delegate_of(first)));
     let is_monitored = args[1].split(|&byte| byte == b' ').any(|word| word == MONITOR_FLAG);
     let Some(slot) = slot.filter(|_| !is_monitored) else { return Err(space.abort_step()) };
     match request_verbatim(space, slot, args.all)? {
@@ -126,8 +126,8 @@ fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
         Id::TIME => {
-            // Make the `TIME` reply invalid if the keys are locked later, so time never goes backwards between scripts
-            // on those keys.
+            // Force a rerun if the keys are locked after this `TIME`, so that time never goes backwards between their
+            // scripts.
             let end = space.unix_ms() + 1;
             space.key_usage.expiries.update(|(last, next)| (last, next.min(end)));
             run_command(space, args, reply)

@@ -36,12 +36,12 @@ pub(crate) fn run_in_one_group(
     Ok(())
 }
 
-/// Returns whether a call is nothing but a flush, in a group that has all slots and no locks.
+/// Returns whether a call is a lone `FLUSHALL` or `FLUSHDB`, in a group that has all slots and no locks.
 fn is_local_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     keyspace::is_flush(call)
         && call.scope.is_across
         && space.rules().meters_flushes()
-        && space.tables().has_all_slots()
+        && space.tables().owns_all_slots()
         && !space.tables().has_locked_slots()
         && !space.tables().has_locks()
 }
@@ -52,7 +52,7 @@ fn waits_for_lock(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
     // Reads are not logged, so their behaviour need not depend on the cluster version.
     (space.may_queue_for_lock()
-        || !space.is_in_log_entry() && tables.has_all_slots() && tables.has_locked_slots())
+        || !space.is_in_log_entry() && tables.owns_all_slots() && tables.has_locked_slots())
         && tables.accessible_locked_slot().is_none()
 }
 

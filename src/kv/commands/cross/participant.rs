@@ -14,17 +14,17 @@ use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{reject, write_answer};
 use super::prepared::{ExecutionContext, PrepareRecord, RANDOM_STRIDE_BITS, WriteSet};
-use super::proposal::{Rejection, TxnStep, validity_window};
-use super::{fetching, grouped, legacy, transfers};
-use crate::api::allowance::Budget;
+use super::txn_step::{Rejection, TxnStep, validity_window};
+use super::{grouped, legacy, prefetch, transfers};
+use crate::api::memory_budget::MemoryBudget;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, over_limit};
+use crate::calls::inline_args::Arguments;
+use crate::calls::key_usage::LockRole;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::{LIMIT_ERROR_TAG, digest_of};
 use crate::calls::reply::{Reply, ReplyLimit};
-use crate::calls::usage::LockRole;
-use crate::calls::words::Arguments;
-use crate::calls::{Outcome, whole, work};
+use crate::calls::{Outcome, atomicity, work};
 use crate::commands::blocking::AwaitedKeys;
 use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in_slots};
@@ -33,35 +33,35 @@ use crate::planted::{PlantedBug, is_planted};
 /// Prepares a transaction's requests in this slot, its group, or a slot range, replacing any prepared earlier (`HOLD`).
 pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
-    proposal: &TxnStep,
+    step: &TxnStep,
     requests: &[u8],
     extent: SlotExtent,
     reply: &mut Reply,
 ) -> Outcome {
-    if matches!(extent, SlotExtent::Range(last) if (space.slot..=last).contains(&proposal.transaction.home))
+    if matches!(extent, SlotExtent::Range(last) if (space.slot..=last).contains(&step.transaction.home))
     {
         return Err(MALFORMED);
     }
-    let Some(prepared) = begin(space, proposal, extent, reply)? else { return Ok(()) };
-    finish_prepare(space, proposal, prepared, requests, reply)
+    let Some(prepared) = begin(space, step, extent, reply)? else { return Ok(()) };
+    finish_prepare(space, step, prepared, requests, reply)
 }
 
 /// Returns the transaction's new prepare record. On a conflict with a slot lock, writes the answer and returns `None`.
 pub(crate) fn begin(
     space: &mut Keyspace<'_>,
-    proposal: &TxnStep,
+    step: &TxnStep,
     extent: SlotExtent,
     reply: &mut Reply,
 ) -> Result<Option<PrepareRecord>, Failure> {
     match extent {
         SlotExtent::Slot => {}
         SlotExtent::Range(last) if last >= space.slot => {
-            return begin_range_prepare(space, proposal, last, reply);
+            return begin_range_prepare(space, step, last, reply);
         }
         _ => return Err(MALFORMED),
     }
-    match PrepareRecord::find(space, &proposal.transaction) {
-        Ok(own) => Ok(Some(PrepareRecord::new(space, proposal.transaction, own.as_ref()))),
+    match PrepareRecord::find(space, &step.transaction) {
+        Ok(existing) => Ok(Some(PrepareRecord::new(space, step.transaction, existing.as_ref()))),
         Err(busy) => {
             reject(space, &busy, Conflict::with_locked_slot(space.slot), reply).map(|()| None)
         }
@@ -71,36 +71,37 @@ pub(crate) fn begin(
 /// Like [`begin`], for a slot range. The range blocks new locks while existing ones drain, so that it cannot starve.
 fn begin_range_prepare(
     space: &mut Keyspace<'_>,
-    proposal: &TxnStep,
+    step: &TxnStep,
     last: Slot,
     reply: &mut Reply,
 ) -> Result<Option<PrepareRecord>, Failure> {
     let (range, tables) = (space.slot..=last, space.tables());
-    let own = match PrepareRecord::find_range(space, &proposal.transaction, last) {
-        Ok(Some(own)) if own.last_slot != Some(last) => return Err(MALFORMED),
-        Ok(own) => own,
+    let existing = match PrepareRecord::find_range(space, &step.transaction, last) {
+        Ok(Some(existing)) if existing.last_slot != Some(last) => return Err(MALFORMED),
+        Ok(existing) => existing,
         Err(busy) => {
             let locked = tables.locked_range(range).map_or(last, |other| last.min(*other.end()));
             return reject(space, &busy, Conflict::with_locked_slot(locked), reply).map(|()| None);
         }
     };
     let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
-    if let Some(lacked) = slots.find(|&slot| !tables.owns(slot)) {
-        return write_answer(reply, &Answer::Lacks(lacked)).map(|()| None);
+    if let Some(unowned) = slots.find(|&slot| !tables.owns(slot)) {
+        return write_answer(reply, &Answer::Lacks(unowned)).map(|()| None);
     }
     // On its first attempt, a range lock yields to blocked clients with reserved keys, which it would stall.
-    let turn = proposal.queue_position(space);
-    let goes_first =
-        |it: &Lock| turn.is_behind(it) || it.kind == LockKind::Reserved && turn.rank.is_none();
-    if own.is_none()
-        && let Some(conflict) = conflict_in_slots(tables, &range, goes_first)
+    let position = step.queue_position(space);
+    let has_priority = |it: &Lock| {
+        position.is_behind(it) || it.kind == LockKind::Reserved && position.rank.is_none()
+    };
+    if existing.is_none()
+        && let Some(conflict) = conflict_in_slots(tables, &range, has_priority)
     {
-        return proposal.refuse(space, Rejection::Locked(conflict), reply).map(|()| None);
+        return step.refuse(space, Rejection::Locked(conflict), reply).map(|()| None);
     }
     let mut prepared = PrepareRecord {
         last_slot: Some(last),
         locked_keys: None,
-        ..PrepareRecord::new(space, proposal.transaction, own.as_ref())
+        ..PrepareRecord::new(space, step.transaction, existing.as_ref())
     };
     let holder = conflict_in_slots(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
@@ -122,7 +123,7 @@ fn begin_range_prepare(
 
 fn finish_prepare(
     space: &mut Keyspace<'_>,
-    proposal: &TxnStep,
+    step: &TxnStep,
     mut prepared: PrepareRecord,
     requests: &[u8],
     reply: &mut Reply,
@@ -131,37 +132,37 @@ fn finish_prepare(
     let bytes = 2 * requests.len();
     space.check_working_memory(bytes)?;
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
-    let (has_date, start) =
-        (proposal.set_time(space, &mut prepared), space.state_mut().savepoint());
+    let (is_time_set, start) = (step.set_time(space, &mut prepared), space.state_mut().savepoint());
     prepared.remove(space);
-    proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
+    step.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().memory());
     let data = space.tables().total_data().bytes;
-    let owed = AwaitedKeys::new(proposal.ordering.is_some_and(|it| it.is_shared));
+    let awaited = AwaitedKeys::new(step.params.is_some_and(|it| it.is_multi_client));
     let try_all = |space: &mut Keyspace<'_>| {
         space.with_working_memory(bytes, |space| {
-            prepared
-                .run_in_context(space, |space| run_requests(space, &requests, owed, false, reply))
+            prepared.run_in_context(space, |space| {
+                run_requests(space, &requests, awaited, false, reply)
+            })
         })
     };
-    let (tried, mut usage) = space.with_usage(proposal.usage(&prepared), |space| {
-        if proposal.group_wide { grouped::run_step(space, true, try_all) } else { try_all(space) }
+    let (tried, mut usage) = space.with_key_usage(step.initial_key_usage(&prepared), |space| {
+        if step.group_wide { grouped::run_step(space, true, try_all) } else { try_all(space) }
     });
     prepared.writes_by_slot =
         usage.group_step.as_mut().and_then(|it| it.writes.take()).unwrap_or_default();
     let growth = space.tables().memory().saturating_sub(before);
     let fits = space.check_prepare_maxmemory(prepared.transaction.nonce, data);
     // The prepare record takes more memory than its writes remove, but writes that free memory must not be rejected.
-    let brings_data = space.adds_data && growth > 0;
+    let adds_data = space.adds_data && growth > 0;
     space.roll_back(savepoint);
     let validity = validity_window(space, &usage);
-    if let Some(refusal) = proposal.validate(space, &mut prepared, usage, true) {
+    if let Some(refusal) = step.validate(space, &mut prepared, usage, true) {
         space.roll_back(start);
-        return proposal.refuse(space, refusal, reply);
+        return step.refuse(space, refusal, reply);
     }
-    let validity = if has_date { validity } else { validity.apart() };
-    proposal.end_answer(space, &prepared, validity, reply);
-    space.adds_data = brings_data;
+    let validity = if is_time_set { validity } else { validity.apart() };
+    step.end_answer(space, &prepared, validity, reply);
+    space.adds_data = adds_data;
     prepared.writes = tried?;
     fits?;
     store_prepare_record(space, &prepared, before..before + growth)
@@ -193,19 +194,19 @@ fn only_removes_keys(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
     })
 }
 
-/// Executes requests and appends their replies to `receipt`, stopping at a limit error. Returns the requests that may
+/// Executes requests and appends their replies to `replies`, stopping at a limit error. Returns the requests that may
 /// write; a per-group step records those in `space.key_usage` instead. `is_final`: the caller will not roll back.
 pub(crate) fn run_requests(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
-    mut owed: AwaitedKeys,
+    mut awaited: AwaitedKeys,
     is_final: bool,
-    receipt: &mut Reply,
+    replies: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
     let is_grouped = space.key_usage.group_step.is_some();
     if is_grouped {
-        fetching::prefetch_requests(space.tables(), requests);
+        prefetch::prefetch_requests(space.tables(), requests);
     }
     let mut arguments = Arguments::new();
     for (request, number) in requests.iter().zip(0..) {
@@ -231,12 +232,14 @@ pub(crate) fn run_requests(
             reply.ok();
             Ok(())
         } else if is_grouped {
-            owed.run_guarded(space, |space| grouped::run_request(space, call, request, &mut reply))
+            awaited.run_and_track(space, |space| {
+                grouped::run_request(space, call, request, &mut reply)
+            })
         } else {
-            owed.run_guarded(space, |space| transfers::run_request(space, call, &mut reply))
+            awaited.run_and_track(space, |space| transfers::run_request(space, call, &mut reply))
         };
-        space.check_working_memory(receipt.copied_bytes() + 2 * reply.len())?;
-        let outcome = whole::check_call_limits(space, reply.len()).and(outcome);
+        space.check_working_memory(replies.copied_bytes() + 2 * reply.len())?;
+        let outcome = atomicity::check_call_limits(space, reply.len()).and(outcome);
         if space.may_queue_for_lock() {
             return Err(Failure::Locked);
         }
@@ -251,23 +254,23 @@ pub(crate) fn run_requests(
                 reply.error(failure.message());
             }
         }
-        if is_grouped && receipt.len() + reply.len() > grouped::PREPARE_BYTES_MAX {
+        if is_grouped && replies.len() + reply.len() > grouped::PREPARE_BYTES_MAX {
             return Err(grouped::refuse_large_reply(space));
         }
         buffer = reply.into_bytes();
         let length = u32::try_from(buffer.len()).map_err(|_| Failure::TooLarge)?;
-        receipt.push_raw(&digest_of(request).to_le_bytes());
-        receipt.push_raw(&length.to_le_bytes());
-        receipt.push_raw(&buffer);
+        replies.push_raw(&digest_of(request).to_le_bytes());
+        replies.push_raw(&length.to_le_bytes());
+        replies.push_raw(&buffer);
         if outcome.is_err_and(|failure| failure.is_limit()) {
             break;
         }
-        receipt.check_size()?;
+        replies.check_size()?;
     }
     Ok(writes)
 }
 
-/// Returns whether a call can touch nothing but keys of its own slot, or of its range.
+/// Returns whether a request can access only keys of its own slot or, if `has_range`, of its locked slot range.
 fn is_valid_request(call: Call<'_>, has_range: bool) -> bool {
     call.scope.is_across == has_range
         && call.id().is_some_and(|id| match (id, call.args) {
@@ -293,7 +296,7 @@ pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Repl
 /// clients that wait for them.
 ///
 /// Fails if a write still cannot run, which is a bug. The call is then undone, so the record keeps its writes and the
-/// health rule `slot_held` names it.
+/// health check `slot_held` reports it.
 pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
     let Ok(Some(mut prepared)) = PrepareRecord::find(space, transaction) else { return Ok(()) };
     prepared.remove(space);
@@ -313,11 +316,11 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
 /// them, or a backup is committing one slot at a time.
 pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &PrepareRecord) -> Outcome {
     if !is_planted(PlantedBug::RunNeedsRoom) {
-        space.budget = Budget::UNLIMITED;
+        space.budget = MemoryBudget::UNLIMITED;
     }
     space.key_usage.role = LockRole::Exempt;
     if !prepared.writes_by_slot.is_empty() {
-        fetching::prefetch_slot_writes(space.tables(), prepared.all_writes(space.slot).skip(1));
+        prefetch::prefetch_slot_writes(space.tables(), prepared.all_writes(space.slot).skip(1));
     }
     // The replies are discarded, because they were already returned by the prepare.
     let reply = &mut Reply::for_client(Vec::new(), ReplyLimit::NONE);
@@ -392,7 +395,7 @@ pub(super) fn flush_without_limits(
     reply: &mut Reply,
 ) -> Outcome {
     work::start_meter(u64::MAX, &MeterPolicy::UNLIMITED);
-    space.budget = Budget::UNLIMITED;
+    space.budget = MemoryBudget::UNLIMITED;
     space.tables_mut().commit();
     let outcome = call.run(space, reply);
     space.tables_mut().begin_journal();

@@ -34,22 +34,24 @@ pub(crate) fn take_locks(
     recurring: &[KeyLock],
     reply: &mut Reply,
 ) {
-    let (keeper, tables) = (space.slot, space.tables_mut());
-    let turn = QueuePosition::for_ticket(tables, keeper, ticket);
-    let can_keep = !queue::is_migration_queued(tables, keeper);
+    let (record_slot, tables) = (space.slot, space.tables_mut());
+    let position = QueuePosition::for_ticket(tables, record_slot, ticket);
+    let can_keep = !queue::is_migration_queued(tables, record_slot);
     let is_free = |key: KeyLock| {
         can_keep
             && key.slot().is_some_and(|slot| {
                 tables.serves(slot)
                     && !(key.conflict_with(recurring).is_some() && has_watchers(tables, slot))
             })
-            && find_conflicting_lock(tables, key, |it| it.kind.is_granted() || turn.is_behind(it))
-                .is_none()
+            && find_conflicting_lock(tables, key, |it| {
+                it.kind.is_granted() || position.is_behind(it)
+            })
+            .is_none()
     };
     let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();
-    queue::dequeue(tables, keeper, ticket);
+    queue::dequeue(tables, record_slot, ticket);
     if !keys.is_empty() {
-        leases::put(tables, keeper, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
+        leases::put(tables, record_slot, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
     }
     let mut answer = ACQUIRED_PREFIX.to_vec();
     KeyLock::write_list(&refused, &mut answer);
@@ -89,8 +91,8 @@ fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     };
     tables.grant_slot_access(slot);
     if leases::needs_renewal(tables, lock) && space.is_in_log_entry() {
-        let (keeper, name) = (lock.home_slot, lock.name.clone());
-        leases::put(space.tables_mut(), keeper, &name, &[], LEASE_MS);
+        let (record_slot, name) = (lock.home_slot, lock.name.clone());
+        leases::put(space.tables_mut(), record_slot, &name, &[], LEASE_MS);
     }
     // A blocked client woken by one of the pipeline's commands is served after the remaining commands.
     space.key_usage.lock_requester = LockRequester { owner: Some(nonce), priority: Some(0) };

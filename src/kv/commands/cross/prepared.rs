@@ -11,8 +11,8 @@ use sunstar_txn::encoding::{take, take_argument, take_slot, take_word};
 use sunstar_txn::{Answer, Transaction};
 
 use crate::api::command::Position;
+use crate::calls::key_usage::KeyUsage;
 use crate::calls::keyspace::Keyspace;
-use crate::calls::usage::KeyUsage;
 use crate::locks::conflicts::dummy_key_lock;
 use crate::state::transactions::transaction_of;
 
@@ -117,20 +117,20 @@ impl ExecutionContext {
         }
     }
 
-    /// Creates the context of a gateway's trial run, for a slot whose time is `wall_offset_ms` behind `date`. `seed`
+    /// Creates the context of a gateway's trial run, for a slot whose time is `wall_offset_ms` behind `unix_ms`. `seed`
     /// must be random and unique to the slot, so that every cluster version derives good random numbers from it.
     pub(crate) const fn for_trial_run(
-        date: u64,
+        unix_ms: u64,
         wall_offset_ms: i64,
         seed: u64,
         string_bytes_max: u64,
     ) -> Self {
         // The seed is stored as the log index. Setting its low bit avoids index 0, which means that the context is unset.
-        let place = Position { index: Index(seed | 1), position: 0 };
+        let position = Position { index: Index(seed | 1), position: 0 };
         Self {
-            now_ms: date.saturating_sub_signed(wall_offset_ms),
+            now_ms: unix_ms.saturating_sub_signed(wall_offset_ms),
             wall_offset_ms,
-            seed: place,
+            seed: position,
             seeds_rng_per_slot: false,
             string_bytes_max,
         }
@@ -161,8 +161,8 @@ impl ExecutionContext {
         self.now_ms.saturating_add_signed(self.wall_offset_ms)
     }
 
-    pub(crate) const fn set_wall_clock_ms(&mut self, date: u64) {
-        self.now_ms = date.saturating_sub_signed(self.wall_offset_ms);
+    pub(crate) const fn set_wall_clock_ms(&mut self, unix_ms: u64) {
+        self.now_ms = unix_ms.saturating_sub_signed(self.wall_offset_ms);
     }
 
     /// Returns whether the commands saw a key as expired that has not yet expired by the slot's real time.
@@ -240,15 +240,17 @@ impl PrepareRecord {
     ) -> Result<Option<Self>, Answer<'static>> {
         if let Some(lock) = stored_lock(space, transaction) {
             let record = space.tables().lock_record(lock).and_then(Entry::text);
-            let own = record.and_then(|text| Self::decode(&text.bytes(), None));
-            return Ok(own.map(|own| Self { locked_keys: Some(lock.keys.clone()), ..own }));
+            let existing = record.and_then(|text| Self::decode(&text.bytes(), None));
+            return Ok(
+                existing.map(|existing| Self { locked_keys: Some(lock.keys.clone()), ..existing })
+            );
         }
         if !space.tables().has_locked_slots() {
             return Ok(None);
         }
         let single = Self::find_by_name(space, transaction, None);
         match (single, Self::find_range(space, transaction, space.slot)) {
-            (Ok(Some(own)), _) | (_, Ok(Some(own))) => Ok(Some(own)),
+            (Ok(Some(existing)), _) | (_, Ok(Some(existing))) => Ok(Some(existing)),
             (_, Err(busy)) | (Err(busy), _) => Err(busy),
             // A pipeline never waits for locks, so waiting for its lock cannot deadlock.
             _ if space.tables().has_slot_lock(space.slot) => Err(Answer::Busy(false)),
@@ -265,7 +267,7 @@ impl PrepareRecord {
     ) -> Result<Option<Self>, Answer<'static>> {
         let Some(range) = space.tables().locked_range(space.slot..=last) else { return Ok(None) };
         match Self::find_by_name(space, transaction, Some(*range.end())) {
-            Ok(Some(own)) => Ok(Some(own)),
+            Ok(Some(existing)) => Ok(Some(existing)),
             _ => Err(Answer::Busy(true)),
         }
     }

@@ -6,7 +6,7 @@
 
 use sunstar_base::Slot;
 use sunstar_store::table::records::{FENCE_RECORD, decision_name};
-use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
+use sunstar_txn::dating::{SKEW_MAX_MS, ValidityWindow};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{Envelope, SlotExtent};
 use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
@@ -14,16 +14,16 @@ use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 use super::answers::{write_answer, write_commit_header};
 use super::participant::begin;
 use super::prepared::PrepareRecord;
-use super::proposal::{TxnStep, validity_window};
-use super::{fetching, grouped, transfers};
+use super::txn_step::{TxnStep, validity_window};
+use super::{grouped, prefetch, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::inline_args::Arguments;
+use crate::calls::key_usage::KeyUsage;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::RemoteCalls;
 use crate::calls::reply::Reply;
-use crate::calls::usage::KeyUsage;
-use crate::calls::wait::Attempt;
-use crate::calls::words::Arguments;
-use crate::calls::{Outcome, whole};
+use crate::calls::wait::WaitAttempt;
+use crate::calls::{Outcome, atomicity};
 use crate::commands::blocking::{AwaitedKeys, pop_and_serve_waiters};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -39,7 +39,7 @@ struct CommitAttempt {
 
 /// A transaction's call, and the prepared replies of the other slots.
 #[derive(Clone, Copy)]
-pub(crate) struct TryCommit<'a> {
+pub(crate) struct CommitRequest<'a> {
     pub(crate) prepared_replies: &'a [u8],
     /// The encoded map from slots to the slot with their group's prepare record, if the transaction prepares per group.
     pub(crate) record_slots: Option<&'a [u8]>,
@@ -49,51 +49,51 @@ pub(crate) struct TryCommit<'a> {
 /// Handles `TRY` and `TRYHOLD`: runs the call, and commits it if the other slots have prepared all its requests.
 pub(crate) fn try_commit(
     space: &mut Keyspace<'_>,
-    mut proposal: TxnStep,
+    mut step: TxnStep,
     locks_primary: bool,
-    work: TryCommit<'_>,
+    work: CommitRequest<'_>,
     reply: &mut Reply,
 ) -> Outcome {
     let fence = current_abort_fence(space);
     let opened = work.decode(space)?;
-    let is_first = proposal.transaction.fence == NO_FENCE && work.prepared_replies.is_empty();
-    if !is_first && proposal.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
+    let is_first = step.transaction.fence == NO_FENCE && work.prepared_replies.is_empty();
+    if !is_first && step.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         return write_answer(reply, &Answer::Aborted);
     }
-    proposal.transaction.fence = fence;
-    let Some(mut prepared) = begin(space, &proposal, SlotExtent::Slot, reply)? else {
+    step.transaction.fence = fence;
+    let Some(mut prepared) = begin(space, &step, SlotExtent::Slot, reply)? else {
         return Ok(());
     };
-    proposal.set_time(space, &mut prepared);
-    if proposal.group_wide {
-        fetching::prefetch_call(space.tables(), work.call);
+    step.set_time(space, &mut prepared);
+    if step.group_wide {
+        prefetch::prefetch_call(space.tables(), work.call);
     }
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
-    let mut run = CommitAttempt::execute(space, &proposal, &prepared, opened);
-    let validity = run.validity_window(space, &proposal);
-    if let Some(date) =
-        run.retry_timestamp(space, &prepared, validity).filter(|_| proposal.ordering.is_some())
+    let mut run = CommitAttempt::execute(space, &step, &prepared, opened);
+    let validity = run.validity_window(space, &step);
+    if let Some(unix_ms) =
+        run.retry_timestamp(space, &prepared, validity).filter(|_| step.params.is_some())
     {
         drop(run);
         space.roll_back(savepoint);
         savepoint = space.state_mut().savepoint();
-        prepared.context.set_wall_clock_ms(date);
-        run = CommitAttempt::execute(space, &proposal, &prepared, work.decode(space)?);
+        prepared.context.set_wall_clock_ms(unix_ms);
+        run = CommitAttempt::execute(space, &step, &prepared, work.decode(space)?);
     }
     let CommitAttempt { outcome, reply: response, remote_requests, key_usage, is_too_large } = run;
     if remote_requests.needs_slot_ranges {
         space.roll_back(savepoint);
         return write_answer(reply, &Answer::NeedsRuns);
     }
-    let is_stale = proposal.ordering.is_some_and(|it| !it.holds_at(prepared.context.unix_ms()));
+    let is_stale = step.params.is_some_and(|it| !it.is_valid_at(prepared.context.unix_ms()));
     let needs = remote_requests.requests_to_prepare(is_stale);
     if let Some(refusal) =
-        proposal.validate(space, &mut prepared, key_usage, locks_primary && !needs.is_empty())
+        step.validate(space, &mut prepared, key_usage, locks_primary && !needs.is_empty())
     {
         space.roll_back(start);
-        return proposal.refuse(space, refusal, reply);
+        return step.refuse(space, refusal, reply);
     }
     if is_too_large
         || outcome.as_ref().is_err_and(Failure::is_limit) && !remote_requests.has_guessed()
@@ -102,27 +102,28 @@ pub(crate) fn try_commit(
     }
     if needs.is_empty() {
         let outcome = outcome.map(|()| response);
-        return commit(space, &proposal.transaction, &remote_requests, outcome, reply);
+        return commit(space, &step.transaction, &remote_requests, outcome, reply);
     }
     space.roll_back(savepoint);
     if locks_primary {
         prepared.store(space, 0);
         space.exempt_record_from_limit();
     }
-    proposal.begin_answer(&Answer::Needs(fence, needs), reply);
-    proposal.end_answer(space, &prepared, validity, reply);
+    step.begin_answer(&Answer::Needs(fence, needs), reply);
+    step.end_answer(space, &prepared, validity, reply);
     Ok(())
 }
 
-impl<'a> TryCommit<'a> {
+impl<'a> CommitRequest<'a> {
     fn decode(self, space: &Keyspace<'_>) -> Result<(Box<RemoteCalls>, &'a [&'a [u8]]), Failure> {
         let mut remote = Box::new(RemoteCalls::new(self.prepared_replies).ok_or(MALFORMED)?);
-        if let Some(keepers) = self.record_slots {
-            remote.record_slots = Some(Keepers::read(keepers, space.slot).ok_or(MALFORMED)?);
+        if let Some(delegates) = self.record_slots {
+            remote.record_slots = Some(Keepers::read(delegates, space.slot).ok_or(MALFORMED)?);
         }
         let call = match Envelope::read(self.call) {
-            Some(Envelope::WholeKeyspace(firsts, call)) if self.record_slots.is_none() => {
-                remote.slot_ranges = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
+            Some(Envelope::WholeKeyspace(range_starts, call)) if self.record_slots.is_none() => {
+                remote.slot_ranges =
+                    Some(SlotRanges::read(range_starts, space.slot).ok_or(MALFORMED)?);
                 call
             }
             _ => self.call,
@@ -134,26 +135,27 @@ impl<'a> TryCommit<'a> {
 impl CommitAttempt {
     fn execute(
         space: &mut Keyspace<'_>,
-        proposal: &TxnStep,
+        step: &TxnStep,
         prepared: &PrepareRecord,
         (remote, call): (Box<RemoteCalls>, &[&[u8]]),
     ) -> Self {
         let mut reply = space.new_client_reply(Vec::new());
         space.remote_calls = Some(remote);
-        space.blocking =
-            if proposal.is_for_woken_waiter() { Attempt::Last } else { Attempt::NoWait };
+        space.wait_attempt =
+            if step.is_for_woken_waiter() { WaitAttempt::Last } else { WaitAttempt::NoWait };
         let mut run = |space: &mut Keyspace<'_>| {
             let outcome =
                 prepared.context.run_within(space, |space| run_call(space, call, &mut reply));
-            let is_large = proposal.group_wide && reply.len() > grouped::PREPARE_BYTES_MAX;
+            let is_large = step.group_wide && reply.len() > grouped::PREPARE_BYTES_MAX;
             if is_large && space.rules().reports_large_replies() {
                 return Err(grouped::refuse_large_reply(space));
             }
             outcome
         };
-        let (outcome, key_usage) = space.with_usage(proposal.usage(prepared), |space| {
-            if proposal.group_wide { grouped::run_step(space, false, run) } else { run(space) }
-        });
+        let (outcome, key_usage) =
+            space.with_key_usage(step.initial_key_usage(prepared), |space| {
+                if step.group_wide { grouped::run_step(space, false, run) } else { run(space) }
+            });
         let is_too_large =
             matches!(outcome, Err(Failure::NoMemory(_))) && space.working_memory() > 0;
         Self {
@@ -166,8 +168,8 @@ impl CommitAttempt {
     }
 
     /// Returns the time window in which the replies of all slots are valid. Ignores a slot whose clock is far ahead.
-    fn validity_window(&self, space: &Keyspace<'_>, proposal: &TxnStep) -> Validity {
-        let mut others = proposal.ordering.unwrap_or_default().validity;
+    fn validity_window(&self, space: &Keyspace<'_>, step: &TxnStep) -> ValidityWindow {
+        let mut others = step.params.unwrap_or_default().validity;
         if others.locked_at > space.unix_ms() + 2 * SKEW_MAX_MS {
             others.locked_at = 0;
         }
@@ -180,12 +182,12 @@ impl CommitAttempt {
         &self,
         space: &Keyspace<'_>,
         prepared: &PrepareRecord,
-        validity: Validity,
+        validity: ValidityWindow,
     ) -> Option<u64> {
         let for_expiry = validity.has_lapsed().then_some(validity.locked_at);
         let for_script =
             (self.remote_requests.has_read_clock && !prepared.is_renewed).then(|| space.unix_ms());
-        for_expiry.max(for_script).filter(|&date| date > prepared.context.unix_ms())
+        for_expiry.max(for_script).filter(|&unix_ms| unix_ms > prepared.context.unix_ms())
     }
 }
 
@@ -240,21 +242,21 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
 /// Runs the calls of several clients in order. Exceeding a limit rolls all of them back.
 fn run_batched_calls(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(calls.len());
-    let mut owed = AwaitedKeys::new(space.rules().serves_waiters_between_calls());
+    let mut awaited = AwaitedKeys::new(space.rules().serves_waiters_between_calls());
     let mut arguments = Arguments::new();
     for call in calls {
         let start = reply.len();
         let args = arguments.parse(call).ok_or(MALFORMED)?;
-        let outcome = owed.run_guarded(space, |space| space.call(args, reply));
+        let outcome = awaited.run_and_track(space, |space| space.call(args, reply));
         reply.catch_error(start, outcome)?;
-        whole::check_reply_limits(space, reply)?;
+        atomicity::check_reply_limits(space, reply)?;
     }
     Ok(())
 }
 
 /// Handles `RESOLVE`: returns the transaction's decision, and aborts the transaction if it has neither a decision nor a
 /// lease.
-pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
+pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
     if let Some(decision) = space.record(&decision_name(transaction.nonce)) {
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
@@ -270,8 +272,8 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
         transfers::remove_staged_values(space, transaction.nonce);
     }
     let fence = current_abort_fence(space);
-    // Raise the abort fence above the transaction's own, which may be higher than the slot's if a recovery emptied the
-    // slot. Otherwise a later abort could make the two match.
+    // Prevent a commit by raising the slot's fence counter above the transaction's copy, which may be higher than the
+    // slot's if a recovery emptied the slot. Otherwise a later abort could make the two match.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
         space.put_record(&[FENCE_RECORD], &(transaction.fence + 1).to_le_bytes(), 0);
         space.exempt_record_from_limit();

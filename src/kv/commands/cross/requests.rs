@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 
-use crate::calls::failure::{Failure, formatted};
+use crate::calls::failure::{Failure, owned_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::legacy::ScriptRequest;
 use crate::calls::remote::digest_of;
@@ -65,7 +65,7 @@ pub(super) fn request_from_slot(
 ) -> Result<Response, Failure> {
     let response = request_verbatim(space, slot, words)?;
     if let Some([b'-', text @ .., b'\r', b'\n']) = response.as_deref() {
-        return Err(formatted(String::from_utf8_lossy(text).into_owned()));
+        return Err(owned_error(String::from_utf8_lossy(text).into_owned()));
     }
     Ok(response)
 }
@@ -78,10 +78,12 @@ pub(super) fn request_verbatim(
 ) -> Result<Response, Failure> {
     let slot = match space.remote_calls.as_ref().and_then(|remote| remote.record_slots.as_ref()) {
         None => slot,
-        Some(keepers) => match keepers.delegate_of(slot) {
+        Some(delegates) => match delegates.delegate_of(slot) {
             None => return Err(space.abort_step()),
-            Some(keeper) if keeper == keepers.primary() => return run_in_group(space, slot, args),
-            Some(keeper) => keeper,
+            Some(record_slot) if record_slot == delegates.primary() => {
+                return run_in_group(space, slot, args);
+            }
+            Some(record_slot) => record_slot,
         },
     };
     let bytes = args.iter().map(|word| size_of::<u32>() + word.len()).sum();
@@ -102,10 +104,11 @@ pub(super) fn request_verbatim(
     if response.as_ref().is_some_and(|it| it.starts_with(b"-")) {
         return Ok(response);
     }
-    let asked = ScriptRequest { database: space.scope.database, args, digest: digest_of(&request) };
-    let response = response.or_else(|| remote.earlier_reply(slot, asked.digest));
+    let script_request =
+        ScriptRequest { database: space.scope.database, args, digest: digest_of(&request) };
+    let response = response.or_else(|| remote.earlier_reply(slot, script_request.digest));
     if let Some(reply) = &response {
-        asked.record_reply_hints(reply, &mut remote.reply_hints);
+        script_request.record_reply_hints(reply, &mut remote.reply_hints);
     }
-    Ok(response.or_else(|| asked.predict_reply(&mut remote.reply_hints)))
+    Ok(response.or_else(|| script_request.predict_reply(&mut remote.reply_hints)))
 }

@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
 
 use crate::calls::keyspace::Keyspace;
-use crate::calls::memory::size;
+use crate::calls::memory::to_usize;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::state::State;
@@ -26,6 +26,6 @@ pub(super) fn run_on_scratch<T>(
         Keyspace::for_write(state, space.base_dispatcher, Slot::default(), space.call_context());
     copies.scope = Scope { is_across: true, ..space.scope };
     (copies.owner_id, copies.is_in_script) = (space.owner_id, space.is_in_script);
-    copies.working_bytes = size(space.used_bytes());
+    copies.working_bytes = to_usize(space.used_bytes());
     work(&mut copies)
 }

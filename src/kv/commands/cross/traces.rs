@@ -10,7 +10,7 @@ use sunstar_txn::encoding::slots_of;
 use sunstar_txn::traces::Trace;
 
 use super::prepared::PrepareRecord;
-use crate::commands::describing::describe_all;
+use crate::commands::describe::describe_all;
 use crate::state::transactions::transaction_of;
 
 pub(crate) fn collect_txn_traces(
@@ -34,9 +34,9 @@ fn describe_prepare_record(prepared: &PrepareRecord, slots: &RangeInclusive<Slot
     for part in prepared.all_writes(*slots.start()) {
         writes.entry(part.slot).or_default().extend_from_slice(part.writes);
     }
-    let holds = writes.into_iter().map(|(first, writes)| {
+    let traces = writes.into_iter().map(|(first, writes)| {
         let last = if first == *slots.start() { *slots.end() } else { first };
         Trace::Hold { first, last, writes: describe_all(&writes) }
     });
-    holds.collect()
+    traces.collect()
 }

@@ -4,7 +4,7 @@
 //! A small value is sent inline. A larger one is first uploaded in chunks (*staged*) to a record, which is then renamed.
 
 use sunstar_base::Slot;
-use sunstar_commands::{Command, Event, Flags};
+use sunstar_commands::{Command, EventRule, Flags};
 use sunstar_store::collection::Format;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
@@ -54,7 +54,7 @@ pub(crate) fn run_request(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut 
             store_moved_value(space, key, entry.as_ref(), times, args)
         }
         [REMOVE_SOURCE_REQUEST, key, ref command @ ..] => {
-            if let Event::Rename(label, _) = check(space, key, command)?.command.event {
+            if let EventRule::Rename(label, _) = check(space, key, command)?.command.event {
                 let database = space.scope.database;
                 space.tables_mut().events_mut().add_key_event(label, database, key);
             }
@@ -69,9 +69,9 @@ pub(crate) fn run_request(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut 
 
 fn add_moved_element(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
     let [b"LPUSH" | b"RPUSH" | b"SADD", _, _] = *command else { return Err(MALFORMED) };
-    let brings_data = space.adds_data;
+    let adds_data = space.adds_data;
     let outcome = space.call(command, reply);
-    space.adds_data = brings_data;
+    space.adds_data = adds_data;
     outcome
 }
 
@@ -99,9 +99,9 @@ fn decode_moved_value(
             // Empty the record instead of removing it, because the cleanup of staged values stops at the first missing
             // record.
             space.put_record(value, &[], 0);
-            let kept = space.tables().journal_bytes() - before;
+            let journaled = space.tables().journal_bytes() - before;
             let shared = entry.shared_value_memory().under(space.rules());
-            space.tables_mut().discount_moved_value(shared.min(kept));
+            space.tables_mut().discount_moved_value(shared.min(journaled));
             Ok(Some(entry))
         }
         &[flags] => {
@@ -123,9 +123,9 @@ fn store_moved_value(
     space.adds_data |= args.command.has(Flags::DENYOOM);
     space.slot = Slot::of_key(key);
     let put = |space: &mut Keyspace<'_>| {
-        let behind = space.now_ms().wrapping_sub(sent_at).cast_signed();
+        let lag_ms = space.now_ms().wrapping_sub(sent_at).cast_signed();
         match entry {
-            Some(entry) => space.store_copy(key, entry, expiry, behind),
+            Some(entry) => space.store_copy(key, entry, expiry, lag_ms),
             None => _ = space.remove(key),
         }
         Ok(())

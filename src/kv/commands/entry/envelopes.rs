@@ -1,4 +1,4 @@
-//! Runs the decoded calls of `CROSS` and `LOCKS` that are part of an entry (`schema/across.md`).
+//! Dispatches the transaction steps (`CROSS`) and lock requests (`LOCKS`) of a log entry (`schema/across.md`).
 
 use sunstar_store::indexes::{KeyLock, LockKind};
 use sunstar_txn::Transaction;
@@ -11,11 +11,11 @@ use crate::calls::reply::Reply;
 use crate::commands::blocking;
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::legacy::slot_locks;
-use crate::commands::cross::proposal::TxnStep;
+use crate::commands::cross::txn_step::TxnStep;
 use crate::commands::cross::{local, participant, pipelines, primary};
-use crate::commands::rehearsal::prepare;
 use crate::commands::transactions::once;
-use crate::locks::queue::{self, WantedKeys};
+use crate::commands::trial_run::prepare;
+use crate::locks::queue::{self, WantedLocks};
 
 /// Runs a transaction step. A step unknown to the cluster version, or sent to the wrong slot, counts as malformed.
 pub(super) fn run_step(
@@ -24,7 +24,7 @@ pub(super) fn run_step(
     reply: &mut Reply,
 ) -> Outcome {
     let (rules, slot) = (space.rules(), space.slot);
-    let proposal = |header| TxnStep::new(header, rules);
+    let txn_step = |header| TxnStep::new(header, rules);
     let is_primary = |transaction: Transaction| transaction.home == slot;
     if step.header().is_some_and(|it| it.is_grouped) && !rules.prepares_groups() {
         return Err(MALFORMED);
@@ -35,31 +35,31 @@ pub(super) fn run_step(
             slot_locks::lock_available_keys(space, nonce, keys, reply)
         }
         StepCall::UnlockPipeline(nonce) => pipelines::release_lock(space, nonce, reply),
-        StepCall::Try { header, locks_primary, votes: receipts, delegates, call }
+        StepCall::Try { header, locks_primary, votes: prepared_replies, delegates, call }
             if is_primary(header.transaction) =>
         {
-            let work = primary::TryCommit {
-                prepared_replies: receipts,
+            let work = primary::CommitRequest {
+                prepared_replies,
                 record_slots: header.is_grouped.then_some(delegates),
                 call,
             };
-            primary::try_commit(space, proposal(header), locks_primary, work, reply)
+            primary::try_commit(space, txn_step(header), locks_primary, work, reply)
         }
         StepCall::Hold(header, requests, extent) => {
-            participant::prepare(space, &proposal(header), requests, extent, reply)
+            participant::prepare(space, &txn_step(header), requests, extent, reply)
         }
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
-            prepare::prepare(space, &proposal(header), body, extent, reply)
+            prepare::prepare(space, &txn_step(header), body, extent, reply)
         }
         StepCall::Commit { header, written, commit_calls, body, extent }
             if rules.has_rehearsals() && is_primary(header.transaction) =>
         {
-            prepare::commit(space, &proposal(header), [written, commit_calls, body], extent, reply)
+            prepare::commit(space, &txn_step(header), [written, commit_calls, body], extent, reply)
         }
         StepCall::Apply(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
         StepCall::Abort(it) => participant::abort(space, &it, reply),
         StepCall::Resolve(it) if is_primary(it) => {
-            write_answer(reply, &primary::resolve(space, &it))
+            write_answer(reply, &primary::resolve_txn(space, &it))
         }
         StepCall::Forget(it) if is_primary(it) => primary::forget_decision(space, &it, reply),
         _ => Err(MALFORMED),
@@ -71,13 +71,14 @@ pub(super) fn run_lock_call(
     call: &LockCall<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (slot, arrival) = (space.slot, space.log_origin.log_position.index.0);
+    let (slot, arrival_index) = (space.slot, space.log_origin.log_position.index.0);
     match *call {
         LockCall::QueueCommands(ticket, keys) | LockCall::QueueForLock(ticket, keys) => {
             let is_command = matches!(call, LockCall::QueueCommands(..));
             let kind = if is_command { LockKind::QueuedCommand } else { LockKind::QueuedLock };
-            let wanted = WantedKeys::decode(keys).ok_or(MALFORMED)?;
-            let answer = queue::enqueue(space.tables_mut(), slot, kind, ticket, arrival, wanted);
+            let wanted = WantedLocks::decode(keys).ok_or(MALFORMED)?;
+            let answer =
+                queue::enqueue(space.tables_mut(), slot, kind, ticket, arrival_index, wanted);
             reply.push_raw(&answer);
         }
         LockCall::LeaveQueue(ticket) => {

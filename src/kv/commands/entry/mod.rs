@@ -1,9 +1,9 @@
 //! The entry point for logged calls and reads: unwraps envelopes, dispatches the command and finishes the reply.
 
-pub(crate) mod draft;
+pub(crate) mod dry_run;
 mod envelopes;
 mod stage;
-mod staged_rights;
+mod staged_acl;
 
 use sunstar_base::Slot;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
@@ -11,20 +11,20 @@ use sunstar_txn::Step;
 use sunstar_txn::envelope::{CallArgs, Envelope, StepCall};
 
 use super::blocking;
-use super::cross::{local, peeking, pipelines};
+use super::cross::{local, lock_free_reads, pipelines};
 use super::dispatch::run_command;
 use super::native::operations;
-use super::rehearsal::scratch;
-use super::scripts::named;
-use crate::api::allowance::NoMemory;
+use super::scripts::by_hash;
+use super::trial_run::query_handler;
 use crate::api::command::Status;
 use crate::api::limits::Limits;
+use crate::api::memory_budget::OutOfMemory;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::inline_args::Arguments;
 use crate::calls::keyspace::{CallContext, Keyspace, LogOrigin};
 use crate::calls::reply::Reply;
-use crate::calls::words::Arguments;
-use crate::calls::{Outcome, whole};
+use crate::calls::{Outcome, atomicity};
 use crate::locks::conflicts::Conflict;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
@@ -42,13 +42,13 @@ pub(crate) fn execute(
     call: &[u8],
     bounds: CallContext<'_>,
     buffer: &mut Vec<u8>,
-) -> Result<Status, NoMemory> {
+) -> Result<Status, OutOfMemory> {
     if !state.tables.owns(slot) {
         return Ok(Status::WrongSlot);
     }
     let mut space = Keyspace::for_write(state, run_command, slot, bounds);
     space.string_max = string_max;
-    if named::has_missing_source(&space, call) {
+    if by_hash::has_missing_source(&space, call) {
         return Ok(Status::WindowExceeded);
     }
     let mut reply = begin_reply(&mut space, owner, std::mem::take(buffer));
@@ -56,15 +56,15 @@ pub(crate) fn execute(
     let outcome = match Arguments::new().parse(call) {
         None => Err(MALFORMED),
         Some(args) if space.is_undoable() => {
-            whole::run_atomically(&mut space, &mut reply, |space, reply| {
+            atomicity::run_atomically(&mut space, &mut reply, |space, reply| {
                 run_unwrapped(space, args, reply).and_then(|()| stage::stage_reply(space, reply))
             })
         }
         Some(args) => run_unwrapped(&mut space, args, &mut reply),
     };
     space.tables().revoke_slot_access();
-    if let Err(Failure::NoMemory(shortage)) = outcome {
-        return Err(shortage);
+    if let Err(Failure::NoMemory(oom)) = outcome {
+        return Err(oom);
     }
     let status;
     (status, *buffer) = finish_reply(&space, outcome, reply);
@@ -81,7 +81,7 @@ pub(crate) fn execute_read(
     origin: LogOrigin,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
-    if let Some(answer) = peeking::get_with_change_index(state, origin, slot, call) {
+    if let Some(answer) = lock_free_reads::get_with_change_index(state, origin, slot, call) {
         return (Status::Ok, answer);
     }
     let answer = answer_read(state, slot, owner, call, origin, limits);
@@ -105,26 +105,26 @@ fn answer_read(
         return finish_reply(&space, Err(MALFORMED), reply);
     };
     if args[0] == STAGE
-        && let Some(piece) = stage::fetch_chunk(&space, args)
+        && let Some(chunk) = stage::fetch_chunk(&space, args)
     {
-        return (Status::Ok, piece);
+        return (Status::Ok, chunk);
     }
     let mut envelope = Envelope::read(args);
     if let Some(Envelope::Step(
         step @ (StepCall::TrialRead(..) | StepCall::Malformed(Some(Step::Ask))),
     )) = &envelope
     {
-        let outcome = scratch::handle_queries(&mut space, step, &mut reply);
+        let outcome = query_handler::handle_queries(&mut space, step, &mut reply);
         return finish_read(&space, outcome, reply);
     }
-    if named::has_missing_source(&space, call) {
+    if by_hash::has_missing_source(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
     space.touches_keys = !matches!(envelope, Some(Envelope::NoTouch(_)));
     if let Some(Envelope::NoTouch(call)) = envelope {
         (args, envelope) = (call, Envelope::read(call));
     }
-    let opened = enter_envelopes(&mut space, args, &mut envelope);
+    let opened = unwrap_envelopes(&mut space, args, &mut envelope);
     if state.tables.is_slot_locked(slot) && !is_planted(PlantedBug::HeldSlotRead) {
         return finish_reply(&space, Err(space.conflict(Conflict::with_locked_slot(slot))), reply);
     }
@@ -157,15 +157,17 @@ fn answer_read(
     space.start_work_meter();
     let mut outcome = match step {
         Some(StepCall::RunIfLocal(_)) => local::try_locally(&mut space, call, &mut reply).map(drop),
-        Some(StepCall::ReadAge(_)) => peeking::read_age(&mut space, call, &mut reply),
-        Some(StepCall::Read(_)) => peeking::read_with_stamp(&mut space, call, true, &mut reply),
+        Some(StepCall::ReadAge(_)) => lock_free_reads::read_age(&mut space, call, &mut reply),
+        Some(StepCall::Read(_)) => {
+            lock_free_reads::read_with_stamp(&mut space, call, true, &mut reply)
+        }
         Some(StepCall::ReadVersion(_)) => {
-            peeking::read_with_stamp(&mut space, call, false, &mut reply)
+            lock_free_reads::read_with_stamp(&mut space, call, false, &mut reply)
         }
         _ => call.run_with_dispatcher(run_command, &mut space, &mut reply),
     };
     if space.is_undoable() {
-        outcome = outcome.and_then(|()| whole::check_call_limits(&space, reply.len()));
+        outcome = outcome.and_then(|()| atomicity::check_call_limits(&space, reply.len()));
     }
     finish_read(&space, outcome, reply)
 }
@@ -173,7 +175,7 @@ fn answer_read(
 /// Loads the scripts of a `SOURCES` envelope, and enters the pipeline lock that a `CROSS IN` envelope names. Returns the
 /// inner call, and leaves that call's envelope in `envelope`.
 #[inline]
-fn enter_envelopes<'a>(
+fn unwrap_envelopes<'a>(
     space: &mut Keyspace<'_>,
     mut args: CallArgs<'a>,
     envelope: &mut Option<Envelope<'a>>,
@@ -183,7 +185,7 @@ fn enter_envelopes<'a>(
         && *name != STAGE
         && space.rules().keeps_scripts()
     {
-        named::load_sources(space, list)?;
+        by_hash::load_sources(space, list)?;
         (args, *envelope) = (call, Envelope::read(call));
     }
     match *envelope {
@@ -204,8 +206,8 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 
 fn run_unwrapped(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let mut envelope = Envelope::read(args);
-    let args = enter_envelopes(space, args, &mut envelope)?;
-    // These calls have no rows in the table of commands, so that no other call can contain them.
+    let args = unwrap_envelopes(space, args, &mut envelope)?;
+    // The internal calls below are not in the command table, so that they cannot be nested in another call.
     let rules = space.rules();
     let outcome = match (&envelope, args) {
         (Some(Envelope::Step(step)), _) if rules.has_holds() => {

@@ -2,7 +2,7 @@
 //!
 //! The chunks of a call are staged in a record of its slot, and so is a long reply to a logged call. A record is
 //! hashed, snapshotted, counted, undone and moved like a key, and has a TTL. So the next leader, or the slot's next
-//! group, can go on with it. Running a call removes its record in the same step, which makes it run once.
+//! group, can resume the transfer. Running a call removes its record in the same step, which makes it run once.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{LONG_CALL_MAX, VALUE_MAX};
@@ -14,11 +14,11 @@ use sunstar_store::string::StrRef;
 use sunstar_store::table::Entry;
 use sunstar_store::table::records::STAGED_PREFIX;
 
-use super::staged_rights;
+use super::staged_acl;
 use crate::calls::failure::{Failure, MALFORMED, over_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Outcome, whole};
+use crate::calls::{Outcome, atomicity};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::long_replies::reply_handle;
 
@@ -41,7 +41,7 @@ type CallExecutor = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
 pub(super) fn handle_stage(
     space: &mut Keyspace<'_>,
     args: &[&[u8]],
-    carry_out: CallExecutor,
+    execute: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
     let (Some(stage), Some(owner)) = (Stage::read(args), space.owner_id) else {
@@ -63,7 +63,7 @@ pub(super) fn handle_stage(
         }
         Stage::Put(token, offset, bytes) => return put_chunk(space, token, offset, bytes, reply),
         Stage::Run(token, envelope) => {
-            return run_staged_call(space, token, envelope, carry_out, reply);
+            return run_staged_call(space, token, envelope, execute, reply);
         }
         Stage::Drop(token) => {
             space.record_cursor(&record_name(token)).remove();
@@ -108,7 +108,7 @@ fn run_staged_call(
     space: &mut Keyspace<'_>,
     token: &Token,
     Envelope { before, after, grants }: Envelope<'_>,
-    carry_out: CallExecutor,
+    execute: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
     let name = record_name(token);
@@ -125,15 +125,15 @@ fn run_staged_call(
         _ => (reassemble(before, after, text), None),
     };
     // The call's growth is measured from the state's size without its staged chunks.
-    let held = space.tables().memory();
+    let bytes_before = space.tables().memory();
     space.record_cursor(&name).remove();
-    space.budget.exclude_staged_bytes(held - space.tables().memory());
+    space.budget.exclude_staged_bytes(bytes_before - space.tables().memory());
     let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
-        staged_rights::check_permissions(grants, &args)?;
+        staged_acl::check_permissions(grants, &args)?;
     }
     space.staged_value = value;
-    let outcome = carry_out(space, &args, reply);
+    let outcome = execute(space, &args, reply);
     space.staged_value = None;
     outcome
 }
@@ -159,7 +159,7 @@ fn reassemble(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
     let mut call = Vec::with_capacity(before.len() + text.len() + after.len());
     call.extend_from_slice(before);
     for block in text.blocks(0..text.len()) {
-        // Copying only yields and is not charged, because the call is charged for its arguments when it runs.
+        // The copy counts towards the time slice but not the work limit: the call pays for its arguments when it runs.
         meter::tick(block.len() as u64 / 8);
         call.extend_from_slice(block);
     }
@@ -174,7 +174,7 @@ pub(super) fn stage_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcom
     else {
         return Ok(());
     };
-    whole::check_work_and_reply(space, length)?;
+    atomicity::check_work_and_reply(space, length)?;
     if length > STAGED_REPLY_BYTES_MAX {
         return Err(over_limit(format!(
             "ERR the reply would exceed {STAGED_REPLY_BYTES_MAX} bytes: read outside of a transaction"
@@ -215,18 +215,18 @@ pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8
     let Stage::Get(token, offset, length) = Stage::read(args)? else { return None };
     let [offset, length] = [offset, length].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
     let (tables, length) = (space.tables(), length.min(CHUNK_BYTES_MAX));
-    let mut piece = Vec::with_capacity(1 + length);
-    piece.push(RAW);
+    let mut chunk = Vec::with_capacity(1 + length);
+    chunk.push(RAW);
     let now_ms = tables.read_time_ms();
-    if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut piece) {
+    if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut chunk) {
         let Some(text) = staged_bytes(space, &record_name(token)) else {
             return Some(GONE.to_vec());
         };
         let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
-        text.blocks(range).for_each(|block| piece.extend_from_slice(block));
+        text.blocks(range).for_each(|block| chunk.extend_from_slice(block));
     }
-    meter::charge_bytes(0, piece.len());
-    Some(piece)
+    meter::charge_bytes(0, chunk.len());
+    Some(chunk)
 }
 
 fn staged_bytes<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
@@ -235,9 +235,9 @@ fn staged_bytes<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> 
 
 /// Creates a staging token from the command's group and log position, which make it unique.
 fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
-    let (group, place) = (space.log_origin.group.0, space.log_origin.log_position);
-    let parts = [&owner[..], &group.to_le_bytes(), &place.index.0.to_le_bytes()];
-    let token = [&parts.concat()[..], &place.position.to_le_bytes()].concat();
+    let (group, position) = (space.log_origin.group.0, space.log_origin.log_position);
+    let parts = [&owner[..], &group.to_le_bytes(), &position.index.0.to_le_bytes()];
+    let token = [&parts.concat()[..], &position.position.to_le_bytes()].concat();
     token.try_into().expect("24 bytes")
 }
 

@@ -13,7 +13,7 @@ use super::collections::sorted_sets;
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::memory::size;
+use crate::calls::memory::to_usize;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
 
@@ -92,7 +92,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let found = find_in_area(&index, &query)?;
     let Some(target) = query.store_key else {
         reply.array(found.len());
-        return found.iter().try_for_each(|found| write_hit(found, &query, reply));
+        return found.iter().try_for_each(|found| write_match(found, &query, reply));
     };
     // The command table's key spec finds only the first `STORE`, but the last one takes effect.
     space.check_key(target)?;
@@ -100,7 +100,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let mut stored = Collection::new(Kind::SortedSet);
     for Match { name, score, distance } in found {
         stored.set_score(name, if query.stores_distances { distance / query.unit } else { score });
-        space.check_working_memory(size(stored.memory_cost().under(space.rules())))?;
+        space.check_working_memory(to_usize(stored.memory_cost().under(space.rules())))?;
     }
     reply.count(stored.len());
     space.store_collection(target, stored);
@@ -144,7 +144,7 @@ fn find_in_area<'a>(
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the score of a position is an integer")]
-fn write_hit(found: &Match<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Outcome {
+fn write_match(found: &Match<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Outcome {
     let details = query.reply_options;
     if details.enabled_count() > 0 {
         reply.array(1 + details.enabled_count());

@@ -7,7 +7,7 @@ use sunstar_txn::envelope::CallArgs;
 
 use super::sphere::{Area, Point};
 use crate::calls::arguments::parse_int;
-use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, formatted, static_error};
+use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Outcome, float};
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(super) struct GeoQuery<'a> {
     /// Whether `ANY` was given: the search stops at `results_max` members, even if they are not the nearest.
     pub(super) has_any_option: bool,
     pub(super) reply_options: ReplyOptions,
-    /// Where the result is stored instead of being returned.
+    /// The destination key, if the result is stored instead of being returned.
     pub(super) store_key: Option<&'a [u8]>,
     pub(super) stores_distances: bool,
     is_from_member: bool,
@@ -200,11 +200,12 @@ impl<'a> GeoQuery<'a> {
     fn validate(&self, args: Args<'_>) -> Outcome {
         let name = String::from_utf8_lossy(args[0]);
         let is_search = is_search(args.id());
-        let missing =
-            |what| Err(formatted(format!("ERR exactly one of {what} can be specified for {name}")));
+        let missing = |what| {
+            Err(owned_error(format!("ERR exactly one of {what} can be specified for {name}")))
+        };
         if self.store_key.is_some() && self.reply_options.enabled_count() > 0 {
             let what = if is_search { &name } else { "STORE option in GEORADIUS" };
-            Err(formatted(format!(
+            Err(owned_error(format!(
                 "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             )))
         } else if is_search && self.centre.is_none() && !self.is_from_member {
@@ -224,7 +225,7 @@ pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Fai
         float::parse_strict(longitude).zip(float::parse_strict(latitude)).ok_or(NOT_A_FLOAT)?;
     let point = Some(Point { longitude, latitude }).filter(|point| point.is_valid());
     point.ok_or_else(|| {
-        formatted(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))
+        owned_error(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))
     })
 }
 

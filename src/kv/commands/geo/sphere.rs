@@ -11,9 +11,9 @@ const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 const HALF_EQUATOR_M: f64 = 20_037_726.37;
 const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
 
-const BITS: u32 = 26;
+const BITS_PER_AXIS: u32 = 26;
 
-const LONGITUDE: Axis = Axis(180.0);
+const LONGITUDE_AXIS: Axis = Axis(180.0);
 const LATITUDE_AXIS: Axis = Axis(85.051_128_78);
 
 /// A cell and its neighbours, as steps east and north.
@@ -59,7 +59,7 @@ impl Point {
     pub(super) fn from_score(score: f64) -> Self {
         let hash = score as u64;
         Self {
-            longitude: LONGITUDE.centre(deinterleave(hash >> 1)),
+            longitude: LONGITUDE_AXIS.centre(deinterleave(hash >> 1)),
             latitude: LATITUDE_AXIS.centre(deinterleave(hash)),
         }
     }
@@ -92,20 +92,20 @@ impl Point {
     }
 
     pub(super) fn is_valid(self) -> bool {
-        self.longitude.abs() <= LONGITUDE.0 && self.latitude.abs() <= LATITUDE_AXIS.0
+        self.longitude.abs() <= LONGITUDE_AXIS.0 && self.latitude.abs() <= LATITUDE_AXIS.0
     }
 
     /// Returns the point's 52-bit geohash, which is its sorted set score.
     pub(super) fn hash(self) -> u64 {
-        let column = LONGITUDE.cell_index(self.longitude, BITS);
-        interleave(column, LATITUDE_AXIS.cell_index(self.latitude, BITS))
+        let column = LONGITUDE_AXIS.cell_index(self.longitude, BITS_PER_AXIS);
+        interleave(column, LATITUDE_AXIS.cell_index(self.latitude, BITS_PER_AXIS))
     }
 
     /// Returns the standard geohash string, with latitudes up to ±90°. Only ten of its characters are significant.
     pub(super) fn geohash(self) -> [u8; 11] {
         const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-        let column = LONGITUDE.cell_index(self.longitude, BITS);
-        let hash = interleave(column, Axis(90.0).cell_index(self.latitude, BITS));
+        let column = LONGITUDE_AXIS.cell_index(self.longitude, BITS_PER_AXIS);
+        let hash = interleave(column, Axis(90.0).cell_index(self.latitude, BITS_PER_AXIS));
         std::array::from_fn(|at| LETTERS[(hash >> 2 << 5 >> (50 - 5 * at) & 31) as usize])
     }
 
@@ -164,7 +164,8 @@ impl Area {
         for (east, north) in NEIGHBOUR_OFFSETS {
             let hash =
                 interleave(columns.neighbour_cell(east, bits), rows.neighbour_cell(north, bits));
-            let range = hash << (2 * (BITS - bits))..(hash + 1) << (2 * (BITS - bits));
+            let range =
+                hash << (2 * (BITS_PER_AXIS - bits))..(hash + 1) << (2 * (BITS_PER_AXIS - bits));
             let is_reached = bits == 1
                 || columns.reaches_neighbour(east, bits) && rows.reaches_neighbour(north, bits);
             if is_reached && !ranges.contains(&range) {
@@ -188,38 +189,41 @@ impl Axis {
     }
 
     fn centre(self, cell: u32) -> f64 {
-        let edges = self.edges(cell, BITS);
+        let edges = self.edges(cell, BITS_PER_AXIS);
         edges.start.midpoint(edges.end).min(self.0)
     }
 }
 
 impl AxisInterval {
-    /// Returns the longitudes and latitudes within `across` and `along` metres of `centre`.
-    fn around(centre: Point, (across, along): (f64, f64)) -> [Self; 2] {
-        let extent = |axis, centre: f64, reach: f64| Self {
+    /// Returns the longitudes and latitudes within `east_m` and `north_m` metres of `centre`.
+    fn around(centre: Point, (east_m, north_m): (f64, f64)) -> [Self; 2] {
+        let extent = |axis, centre: f64, radius: f64| Self {
             axis,
             centre,
-            low: centre - reach,
-            high: centre + reach,
+            low: centre - radius,
+            high: centre + radius,
         };
-        let north = along / EARTH_RADIUS_M / RADIANS_PER_DEGREE;
+        let north = north_m / EARTH_RADIUS_M / RADIANS_PER_DEGREE;
         // The edge nearer to the pole spans the most degrees.
         let narrowing = libm::cos(radians(centre.latitude.abs() + north));
-        let east = across / EARTH_RADIUS_M / narrowing / RADIANS_PER_DEGREE;
-        [extent(LONGITUDE, centre.longitude, east), extent(LATITUDE_AXIS, centre.latitude, north)]
+        let east = east_m / EARTH_RADIUS_M / narrowing / RADIANS_PER_DEGREE;
+        [
+            extent(LONGITUDE_AXIS, centre.longitude, east),
+            extent(LATITUDE_AXIS, centre.latitude, north),
+        ]
     }
 
     /// Returns the longitudes and latitudes of a polygon, and the metres from `centre` to their farthest corner.
     fn from_polygon(centre: Point, vertices: &[Point]) -> ([Self; 2], f64) {
-        let extent = |axis: Axis, of: fn(&Point) -> f64| Self {
+        let extent = |axis: Axis, coordinate: fn(&Point) -> f64| Self {
             axis,
             // Clamp the polygon's centre, because it may lie beyond the last geohash cell.
-            centre: of(&centre).clamp(-axis.0, axis.centre((1 << BITS) - 1)),
-            low: vertices.iter().map(of).fold(axis.0, f64::min),
-            high: vertices.iter().map(of).fold(-axis.0, f64::max),
+            centre: coordinate(&centre).clamp(-axis.0, axis.centre((1 << BITS_PER_AXIS) - 1)),
+            low: vertices.iter().map(coordinate).fold(axis.0, f64::min),
+            high: vertices.iter().map(coordinate).fold(-axis.0, f64::max),
         };
         let (columns, rows) =
-            (extent(LONGITUDE, |it| it.longitude), extent(LATITUDE_AXIS, |it| it.latitude));
+            (extent(LONGITUDE_AXIS, |it| it.longitude), extent(LATITUDE_AXIS, |it| it.latitude));
         let corners = [columns.low, columns.high]
             .map(|longitude| [rows.low, rows.high].map(|latitude| Point { longitude, latitude }));
         let distances = corners.as_flattened().iter().map(|&corner| centre.distance(corner));
@@ -258,7 +262,7 @@ fn grid_bits(radius: f64, latitude: f64) -> u32 {
     let doublings =
         (0..30).find(|&count| radius * f64::from(1 << count) >= HALF_EQUATOR_M).unwrap_or(30u32);
     let coarser = 1 + u32::from(latitude.abs() > 66.0) + u32::from(latitude.abs() > 80.0);
-    doublings.saturating_sub(coarser).clamp(1, BITS)
+    doublings.saturating_sub(coarser).clamp(1, BITS_PER_AXIS)
 }
 
 fn radians(degrees: f64) -> f64 {
@@ -282,7 +286,7 @@ fn interleave(odd: u32, even: u32) -> u64 {
     spread(odd) << 1 | spread(even)
 }
 
-/// Packs the even bits of a hash.
+/// Extracts one coordinate from a geohash by packing its even bits.
 fn deinterleave(hash: u64) -> u32 {
     let bits = (0..5).fold(hash & INTERLEAVE_MASKS[0], |bits, at| {
         (bits | bits >> (1 << at)) & INTERLEAVE_MASKS[at + 1]

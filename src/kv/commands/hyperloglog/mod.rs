@@ -9,7 +9,7 @@ use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 
 use self::sketch::{REGISTER_COUNT, Sketch, describe_runs};
-use crate::calls::failure::{Failure, formatted, static_error};
+use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
@@ -79,7 +79,7 @@ fn pfdebug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         }
         _ => {
             let action = String::from_utf8_lossy(args[1]);
-            return Err(formatted(format!("ERR Unknown PFDEBUG subcommand '{action:.128}'")));
+            return Err(owned_error(format!("ERR Unknown PFDEBUG subcommand '{action:.128}'")));
         }
     }
     if was_sparse && matches!(&action[..], b"TODENSE" | b"GETREG") {
@@ -101,7 +101,7 @@ fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
         if count.is_power_of_two() {
             let (estimate, count) = (dense.estimate(), i64::from(count));
             if sparse.estimate() != estimate || (estimate - count).abs() > count / 20 + 1 {
-                return Err(formatted(format!("TESTFAILED wrong estimate for {count} elements")));
+                return Err(owned_error(format!("TESTFAILED wrong estimate for {count} elements")));
             }
         }
     }

@@ -7,10 +7,10 @@ use sunstar_store::slots::Usage;
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
-use super::lifetimes::TtlForm;
+use super::expiry::ExpiryFormat;
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, over_limit, static_error};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::memory::size;
+use crate::calls::memory::to_usize;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 
@@ -45,7 +45,7 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 fn count_pending(stream: &Collection<'_>) -> usize {
-    size(stream.groups().map(|it| it.1.pending_count(stream)).fold(0, u64::saturating_add))
+    to_usize(stream.groups().map(|it| it.1.pending_count(stream)).fold(0, u64::saturating_add))
 }
 
 fn dump_long_string(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply) -> Outcome {
@@ -67,18 +67,18 @@ pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
         return Err(static_error("ERR Invalid TTL value, must be >= 0"));
     }
     // As in Redis, an expiry that overflows counts as being in the past.
-    let moment = (ttl != 0).then(|| options.ttl_format.to_deadline(ttl, space).unwrap_or(0));
-    let expiry = moment.unwrap_or(0).cast_unsigned();
+    let deadline = (ttl != 0).then(|| options.ttl_format.to_deadline(ttl, space).unwrap_or(0));
+    let expiry = deadline.unwrap_or(0).cast_unsigned();
     match decode_payload(space, args[3])? {
-        _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
+        _ if deadline.is_some_and(|deadline| deadline <= space.now()) => _ = space.remove(key),
         DecodedValue::String(value) => space.put(key, &value, expiry),
         DecodedValue::Collection(collection) => {
             let collection = space.without_expired_fields(key, collection, None);
             space.store_until(key, collection, expiry);
         }
     }
-    if let Some(known) = options.access_stats {
-        space.set_access_stats(key, known);
+    if let Some(stats) = options.access_stats {
+        space.set_access_stats(key, stats);
     }
     reply.ok();
     Ok(())
@@ -113,13 +113,15 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Fa
             work::check_limits(collection.elements().len())?;
             let expansion = expansion(collection.size());
             let check = |it: &Collection<'_>| {
-                space.check_working_memory(size(it.memory_cost().under(space.rules())) + expansion)
+                space.check_working_memory(
+                    to_usize(it.memory_cost().under(space.rules())) + expansion,
+                )
             };
             Collection::from_rdb(&collection, rules, check)?
                 .map(DecodedValue::Collection)
                 .ok_or(BAD_FORMAT)
         }
-        // The value's size is unknown, so the call requests twice the available memory.
+        // The decoded value's size is unknown, so report that the call needs twice the available memory.
         Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {
             space.check_memory(2 * size_max + 1).and(Err(Failure::TooLarge))
         }
@@ -136,20 +138,23 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Fa
 
 struct RestoreOptions {
     replaces_existing: bool,
-    ttl_format: TtlForm,
+    ttl_format: ExpiryFormat,
     access_stats: Option<Usage>,
 }
 
 impl RestoreOptions {
     fn parse(words: &[&[u8]]) -> Result<Self, Failure> {
-        let mut options =
-            Self { replaces_existing: false, ttl_format: TtlForm::InMillis, access_stats: None };
+        let mut options = Self {
+            replaces_existing: false,
+            ttl_format: ExpiryFormat::InMillis,
+            access_stats: None,
+        };
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let mut number = || number::to_i64(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
             match &word.to_ascii_uppercase()[..] {
                 b"REPLACE" => options.replaces_existing = true,
-                b"ABSTTL" => options.ttl_format = TtlForm::AtMillis,
+                b"ABSTTL" => options.ttl_format = ExpiryFormat::AtMillis,
                 b"IDLETIME" if !matches!(options.access_stats, Some(Usage::Frequency(_))) => {
                     let invalid = |_| static_error("ERR Invalid IDLETIME value, must be >= 0");
                     let seconds = u64::try_from(number()?).map_err(invalid)?;

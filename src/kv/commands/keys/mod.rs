@@ -1,14 +1,14 @@
 //! Commands on keys of any type.
 
 mod dump;
-pub(super) mod lifetimes;
+pub(super) mod expiry;
 pub(super) mod sort;
 
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
 use sunstar_store::slots::Usage;
 use sunstar_store::string::StrRef;
-use sunstar_store::table::{Entry, bytes_of, v3_memory_cost};
+use sunstar_store::table::{Entry, entry_cost, v3_memory_cost};
 
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, SYNTAX, static_error, unknown_subcommand, wrong_arity,
@@ -26,13 +26,13 @@ pub(super) const fn handler(id: GenericCommand) -> Handler {
         GenericCommand::EXPIRE
         | GenericCommand::EXPIREAT
         | GenericCommand::PEXPIRE
-        | GenericCommand::PEXPIREAT => lifetimes::expire,
+        | GenericCommand::PEXPIREAT => expiry::expire,
         GenericCommand::EXPIRETIME
         | GenericCommand::PEXPIRETIME
         | GenericCommand::PTTL
-        | GenericCommand::TTL => lifetimes::ttl,
+        | GenericCommand::TTL => expiry::ttl,
         GenericCommand::MOVE => move_key,
-        GenericCommand::PERSIST => lifetimes::persist,
+        GenericCommand::PERSIST => expiry::persist,
         GenericCommand::RENAME | GenericCommand::RENAMENX => rename,
         GenericCommand::RESTORE => dump::restore,
         GenericCommand::SORT | GenericCommand::SORT_RO => sort::sort,
@@ -86,8 +86,8 @@ fn move_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     let before = space.tables().journal_bytes();
     space.remove(from);
     // The moved value shares memory with its undo journal copy, if the removal made one. Do not count those bytes twice.
-    let kept = space.tables().journal_bytes() - before;
-    space.tables_mut().discount_moved_value(shared.min(kept));
+    let journaled = space.tables().journal_bytes() - before;
+    space.tables_mut().discount_moved_value(shared.min(journaled));
 }
 
 fn copy_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
@@ -226,7 +226,7 @@ pub(super) fn memory_usage(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     let rules = space.rules();
     let cost = |entry: &Entry| {
         if rules.reports_allocated_sizes() {
-            bytes_of(entry).under(rules)
+            entry_cost(entry).under(rules)
         } else {
             v3_memory_cost(entry)
         }

@@ -10,7 +10,7 @@ use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::string::StrRef;
 
 use crate::calls::arguments::{abs_usize, is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, formatted, static_error};
+use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
@@ -88,7 +88,7 @@ pub(crate) fn keys_of_patterns(
         .flat_map(|text| patterns.iter().filter_map(move |it| expand_pattern(space, it, text)));
     let (mut keys, mut bytes) = (BTreeSet::new(), 0);
     for (key, _) in named {
-        sunstar_meter::surcharge(key.len() as u64 / 2);
+        sunstar_meter::charge_newer_cost(key.len() as u64 / 2);
         bytes += ROW_BYTES + key.len();
         // Count the keys' memory twice, because the caller makes a copy of them.
         space.check_working_memory(2 * bytes)?;
@@ -120,15 +120,15 @@ impl SplitSort {
             return Ok(None);
         };
         let [offset, count] = [options.offset, count].map(|it| it.to_string().into_bytes());
-        let mut choosing: Vec<&[u8]> = vec![b"SORT_RO", args[1], b"LIMIT", &offset, &count];
-        choosing.extend(options.is_unsorted.then_some(BY_NOSORT_ARGS).into_iter().flatten());
-        choosing.extend(options.descending.then_some(&b"DESC"[..]));
-        choosing.extend(options.alphabetic.then_some(&b"ALPHA"[..]));
-        let mut finishing = [&args.all[..2], &BY_NOSORT_ARGS].concat();
-        finishing.extend(options.get_patterns.iter().flat_map(|&get| [b"GET", get]));
-        finishing.extend(options.store_key.into_iter().flat_map(|key| [b"STORE", key]));
+        let mut select: Vec<&[u8]> = vec![b"SORT_RO", args[1], b"LIMIT", &offset, &count];
+        select.extend(options.is_unsorted.then_some(BY_NOSORT_ARGS).into_iter().flatten());
+        select.extend(options.descending.then_some(&b"DESC"[..]));
+        select.extend(options.alphabetic.then_some(&b"ALPHA"[..]));
+        let mut finish = [&args.all[..2], &BY_NOSORT_ARGS].concat();
+        finish.extend(options.get_patterns.iter().flat_map(|&get| [b"GET", get]));
+        finish.extend(options.store_key.into_iter().flat_map(|key| [b"STORE", key]));
         let owned = |words: Vec<&[u8]>| words.into_iter().map(<[u8]>::to_vec).collect();
-        Ok(Some(Self { select_command: owned(choosing), finish_command: owned(finishing) }))
+        Ok(Some(Self { select_command: owned(select), finish_command: owned(finish) }))
     }
 }
 
@@ -213,7 +213,9 @@ impl<'a> SortOptions<'a> {
             rows.push((key, element));
         }
         let compared = if self.alphabetic { bytes } else { source.size() } as u64;
-        sunstar_meter::surcharge(compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION);
+        sunstar_meter::charge_newer_cost(
+            compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION,
+        );
         work::sort_by(&mut rows, |(one, _), (other, _)| {
             sunstar_meter::tick(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
             let order = one.partial_cmp(other).expect("no weight is NaN");
@@ -253,7 +255,7 @@ fn check_pattern<'a>(
     if (space.may_cross_groups || space.may_queue_for_lock()) && !is_confined {
         return Err(Failure::Locked);
     }
-    Err(formatted(format!("ERR {option} option of SORT denied in Cluster mode.")))
+    Err(owned_error(format!("ERR {option} option of SORT denied in Cluster mode.")))
 }
 
 /// Looks up a pattern's value for an element: the element itself (`#`), a string (`a*b`), or a field (`a*b->field`).
@@ -268,7 +270,7 @@ fn look_up_pattern(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Opti
         }
         (key, None) => space.look_up_value(&key).ok()?.map(StrRef::to_vec),
     }?;
-    sunstar_meter::surcharge(value.len() as u64 / 16);
+    sunstar_meter::charge_newer_cost(value.len() as u64 / 16);
     Some(value)
 }
 

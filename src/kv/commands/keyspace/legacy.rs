@@ -4,7 +4,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 
-use super::reach::{all_slots, check_entries, entries_in_range};
+use super::slot_range::{all_slots, check_entry_limit, entries_in_range};
 use super::slots;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -14,14 +14,16 @@ use crate::planted::{PlantedBug, is_planted};
 /// Runs the legacy flush, which is limited by the total entry count and leaves the remaining entries in a different order.
 pub(super) fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     debug_assert!(!space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit));
-    check_entries(entries_in_range(space))?;
-    let own = space.scope;
-    for database in (0..DATABASES).filter(|&it| it == own.database || args.id() == Id::FLUSHALL) {
+    check_entry_limit(entries_in_range(space))?;
+    let saved_scope = space.scope;
+    for database in
+        (0..DATABASES).filter(|&it| it == saved_scope.database || args.id() == Id::FLUSHALL)
+    {
         for slot in all_slots(space)? {
             while space.tables().keys_in(slot, database) > 0 {
                 work::check_limits(0)?;
                 space.in_scope(slot, Scope::of(database), |it| {
-                    slots::flush(it, args, &mut Reply::default())
+                    slots::flush_slot(it, args, &mut Reply::default())
                 })?;
             }
         }

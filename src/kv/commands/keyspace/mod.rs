@@ -1,9 +1,9 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
-//! across groups that locks them range by range (`cross::everywhere`).
+//! across groups that locks them range by range (`cross::all_slots`).
 
 mod legacy;
-pub(super) mod pages;
-mod reach;
+pub(super) mod scan_page;
+mod slot_range;
 pub(super) mod slots;
 
 use sunstar_base::limits::DATABASES;
@@ -13,8 +13,8 @@ use sunstar_commands::Id;
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Entry;
 
-use self::pages::ScanPage;
-use self::reach::{all_slots, check_entries, entries_in_range, is_in_range, write_keys};
+use self::scan_page::ScanPage;
+use self::slot_range::{all_slots, check_entry_limit, entries_in_range, is_in_range, write_keys};
 use self::slots::{SCANNED_KEYS_MAX, ScanArgs, key_count, live_keys};
 use crate::calls::arguments::is_arg;
 use crate::calls::call::Call;
@@ -43,9 +43,12 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     let mode = LockMode::new(args.command.is_read());
     match &space.slot_range {
-        // Only the primary slot's range needs a lock. The other ranges were drained of locks.
+        // Only the primary slot's range needs a lock check, because the other ranges have waited for all their locks to
+        // end.
         Some(range) => space.check_lock(KeyLock::of_slot(*range.start(), mode))?,
-        None if space.tables().has_all_slots() && !is_planted(PlantedBug::KeyspaceIgnoresHolds) => {
+        None if space.tables().owns_all_slots()
+            && !is_planted(PlantedBug::KeyspaceIgnoresHolds) =>
+        {
             space.check_lock(KeyLock::of_all_slots(mode))?;
         }
         None => {}
@@ -89,7 +92,7 @@ fn randomkey(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_entries(entries_in_range(space))?;
+    check_entry_limit(entries_in_range(space))?;
     let slots = all_slots(space)?;
     write_keys(space, slots, &ScanArgs::parse(&[b"MATCH", args[1]], space.rules())?, reply)
 }
@@ -99,16 +102,16 @@ fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         return scan_slots(space, args, reply);
     }
     let (cursor, search) =
-        (pages::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
+        (scan_page::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     all_slots(space).map(drop)?;
     let ScanPage { keys, next_cursor } = ScanPage::read(space, cursor, &search)?;
-    pages::write_reply(next_cursor, keys.into_iter().map(|(_, key)| key), reply)
+    scan_page::write_reply(next_cursor, keys.into_iter().map(|(_, key)| key), reply)
 }
 
 /// Handles `SCAN` in whole slots, with the next slot as the cursor. Used in slot ranges and before cluster version 5.
 fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slots, entries) = next_slots(space, args)?;
-    check_entries(entries)?;
+    check_entry_limit(entries)?;
     reply.array(2);
     reply.bulk(
         slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
@@ -144,8 +147,8 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     if !space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit) {
         return legacy::flush(space, args, reply);
     }
-    let own = space.scope.database;
-    let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { own..own + 1 };
+    let selected = space.scope.database;
+    let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { selected..selected + 1 };
     let (mut journaled, may_go_across) = (0, space.may_cross_groups && !space.is_in_script);
     for slot in all_slots(space)? {
         let entries = space.tables().slot_totals(slot).1 as u64;

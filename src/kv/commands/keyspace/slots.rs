@@ -33,11 +33,11 @@ impl<'a> ScanArgs<'a> {
         let mut words = words.iter();
         while let Some(word) = words.next() {
             is_no_values_option(word, None, rules)?;
-            let given = words.next().ok_or(SYNTAX)?;
+            let value = words.next().ok_or(SYNTAX)?;
             match &word.to_ascii_uppercase()[..] {
-                b"COUNT" => count = number::to_i64(given).ok_or(NOT_AN_INTEGER)?,
-                b"MATCH" => pattern = Some(*given),
-                b"TYPE" => type_name = Some(*given),
+                b"COUNT" => count = number::to_i64(value).ok_or(NOT_AN_INTEGER)?,
+                b"MATCH" => pattern = Some(*value),
+                b"TYPE" => type_name = Some(*value),
                 _ => return Err(SYNTAX),
             }
         }
@@ -76,10 +76,10 @@ impl<'a> ScanResult<'a> {
             cursor = tables.scan(slot, cursor, |entry| {
                 self.visited_count += 1;
                 sunstar_meter::tick(10);
-                let is_meant = entry.is_key_in(stored)
+                let is_match = entry.is_key_in(stored)
                     && search.matches(entry)
                     && !tables.is_expired(slot, entry);
-                if is_meant {
+                if is_match {
                     self.bytes += entry.key().len() + 16;
                     self.found_keys.push(entry.key());
                 }
@@ -168,20 +168,20 @@ pub(crate) fn count_slot_keys(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut
 pub(crate) fn count_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let wanted = number::parse_u64(args[1]).ok_or(NOT_AN_INTEGER)?;
     let (tables, mut next) = (space.tables(), space.slot.number());
-    let (mut keys, mut held) = (0, Vec::new());
+    let (mut keys, mut nonempty) = (0, Vec::new());
     for slot in served_slots_from(tables, space.slot) {
-        let own = key_count(space, slot);
-        if own > 0 && (held.len() as u64) < wanted {
-            held.push(slot);
+        let count = key_count(space, slot);
+        if count > 0 && (nonempty.len() as u64) < wanted {
+            nonempty.push(slot);
         }
-        keys += own;
+        keys += count;
         next += 1;
     }
     reply.array(3);
     reply.integer(i64::from(next));
     reply.count(keys);
-    reply.array(held.len());
-    for slot in held {
+    reply.array(nonempty.len());
+    for slot in nonempty {
         reply.integer(i64::from(slot.number()));
     }
     Ok(())
@@ -219,7 +219,7 @@ pub(crate) fn swap_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     Ok(())
 }
 
-/// Handles `KEYSSLOT n`: the first n keys.
+/// Handles the internal `KEYSSLOT n`: replies with the slot's first `n` keys.
 pub(crate) fn list_slot_keys(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
@@ -252,7 +252,7 @@ pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 }
 
 /// Handles `FLUSHSLOT`: removes the database's keys, up to a limit, and replies with how many remain. Keeps `ONCE` records.
-pub(crate) fn flush(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn flush_slot(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slot, stored) = (space.slot, space.physical_database(space.slot));
     if key_count(space, slot) == space.tables().slot_totals(slot).1 {
         space.tables_mut().clear(slot);

@@ -64,8 +64,8 @@ pub(crate) fn execute_at(
     if is_wrong_type(operation, || cursor.entry()) {
         return (Status::WrongType, 0);
     }
-    let held = || cursor.entry().map(|it| it.text().unwrap_or_default());
-    let (number, change) = match evaluate_operation(operation, value_max, held) {
+    let current = || cursor.entry().map(|it| it.text().unwrap_or_default());
+    let (number, change) = match evaluate_operation(operation, value_max, current) {
         Ok(done) => done,
         Err(status) => return (status, 0),
     };
@@ -88,17 +88,19 @@ fn is_wrong_type<'e>(operation: &Operation<'_>, entry: impl FnOnce() -> Option<&
 fn evaluate_operation<'a, 'h>(
     operation: &Operation<'a>,
     value_max: usize,
-    held: impl Fn() -> Option<StrRef<'h>>,
+    current: impl Fn() -> Option<StrRef<'h>>,
 ) -> Result<(i64, KeyChange<'a>), Status> {
     let checked = |length| if length > value_max { Err(Status::ValueTooLarge) } else { Ok(length) };
     match *operation {
         Operation::Append { value, .. } => {
-            let length = checked(held().map_or(0, StrRef::len) + value.len())?;
+            let length = checked(current().map_or(0, StrRef::len) + value.len())?;
             Ok((i64::try_from(length).expect("at most `value_max`"), KeyChange::Append(value)))
         }
-        Operation::Delete { .. } => held().map(|_| (1, KeyChange::Remove)).ok_or(Status::NotFound),
+        Operation::Delete { .. } => {
+            current().map(|_| (1, KeyChange::Remove)).ok_or(Status::NotFound)
+        }
         Operation::CompareAndSet { expected, .. } | Operation::Compare { expected, .. }
-            if !is_expected(held(), expected) =>
+            if !matches_expected(current(), expected) =>
         {
             Err(Status::CompareFailed)
         }
@@ -107,7 +109,7 @@ fn evaluate_operation<'a, 'h>(
         }
         Operation::Compare { .. } => Ok((0, KeyChange::Keep)),
         Operation::Increment { delta, .. } => {
-            let old = held().map_or(Some(0), |text| decimal::read(text.as_short()?));
+            let old = current().map_or(Some(0), |text| decimal::read(text.as_short()?));
             let new = old.ok_or(Status::NotANumber)?.checked_add(delta).ok_or(Status::Overflow)?;
             Ok((new, KeyChange::PutNumber(new)))
         }
@@ -116,10 +118,10 @@ fn evaluate_operation<'a, 'h>(
     }
 }
 
-fn is_expected(held: Option<StrRef<'_>>, expected: Option<&[u8]>) -> bool {
-    match (held, expected) {
-        (Some(held), Some(expected)) => held.equals(expected),
-        (held, expected) => held.is_none() && expected.is_none(),
+fn matches_expected(current: Option<StrRef<'_>>, expected: Option<&[u8]>) -> bool {
+    match (current, expected) {
+        (Some(current), Some(expected)) => current.equals(expected),
+        (current, expected) => current.is_none() && expected.is_none(),
     }
 }
 
@@ -178,7 +180,7 @@ mod tests {
     #[test]
     fn the_largest_value_fits_and_no_larger() {
         let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
-        let (outcomes, held) = run_with_rules(
+        let (outcomes, stored) = run_with_rules(
             ClusterVersion::THIRD.rules(),
             &[
                 Operation::Put { key, value: &value },
@@ -192,14 +194,14 @@ mod tests {
         let large = (Status::ValueTooLarge, 0);
         let full = i64::try_from(VALUE_MAX).expect("small");
         assert_eq!(outcomes, [large, large, large, (Status::Ok, 0), large, (Status::Ok, full)]);
-        assert_eq!(held.map(|value| value.len()), Some(VALUE_MAX));
+        assert_eq!(stored.map(|value| value.len()), Some(VALUE_MAX));
     }
 
     #[test]
     fn every_operation_works_on_a_long_string() {
         let (key, value) = (&b"k"[..], vec![b'1'; VALUE_MAX + 1]);
         let other = [&value[1..], b"2"].concat();
-        let (outcomes, held) = run(&[
+        let (outcomes, stored) = run(&[
             Operation::Put { key, value: &value[1..] },
             Operation::Append { key, value: b"1" },
             Operation::Increment { key, delta: 1 },
@@ -210,14 +212,14 @@ mod tests {
         let (done, failed) = ((Status::Ok, 0), (Status::CompareFailed, 0));
         let appended = (Status::Ok, (1 << 20) + 1);
         assert_eq!(outcomes, [done, appended, (Status::NotANumber, 0), failed, failed, done]);
-        assert!(held == Some(other));
+        assert!(stored == Some(other));
     }
 
     #[test]
     fn compare_and_set_tells_absent_from_empty() {
         let key = &b"k"[..];
         let set = |expected, value| Operation::CompareAndSet { key, expected, value };
-        let (outcomes, held) = run(&[
+        let (outcomes, stored) = run(&[
             set(Some(b""), b"a"),
             set(None, b""),
             set(None, b"b"),
@@ -226,23 +228,23 @@ mod tests {
         ]);
         let (done, failed) = ((Status::Ok, 0), (Status::CompareFailed, 0));
         assert_eq!(outcomes, [failed, done, failed, done, failed]);
-        assert_eq!(held.as_deref(), Some(&b"c"[..]));
+        assert_eq!(stored.as_deref(), Some(&b"c"[..]));
     }
 
     #[test]
     fn increment_starts_at_zero_and_rejects_overflow() {
         let key = &b"k"[..];
         let add = |delta| Operation::Increment { key, delta };
-        let (outcomes, held) =
+        let (outcomes, stored) =
             run(&[add(-5), add(i64::MIN), add(6), add(i64::MAX), add(i64::MAX - 1), add(0)]);
         let (max, overflow) = ((Status::Ok, i64::MAX), (Status::Overflow, 0));
         assert_eq!(outcomes, [(Status::Ok, -5), overflow, (Status::Ok, 1), overflow, max, max]);
-        assert_eq!(held, Some(i64::MAX.to_string().into_bytes()));
+        assert_eq!(stored, Some(i64::MAX.to_string().into_bytes()));
         // Only the canonical decimal form counts as a number.
         for value in [&b"1x"[..], b"", b" 1", b"007", b"+7", b"-0"] {
-            let (outcomes, held) = run(&[Operation::Put { key, value }, add(1)]);
+            let (outcomes, stored) = run(&[Operation::Put { key, value }, add(1)]);
             assert_eq!(outcomes[1], (Status::NotANumber, 0), "{value:?}");
-            assert_eq!(held.as_deref(), Some(value));
+            assert_eq!(stored.as_deref(), Some(value));
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::api::command::Operation;
 use crate::calls::failure::{MALFORMED, over_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Outcome, whole};
+use crate::calls::{Outcome, atomicity};
 
 /// The base cost of one operation in metered instructions, excluding the per-byte cost.
 const OPERATION_BASE_COST: u64 = 60;
@@ -31,7 +31,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
         }
         reply.push_raw(&[status.code()]);
         reply.push_raw(&number.to_le_bytes());
-        whole::check_call_limits(space, reply.len())?;
+        atomicity::check_call_limits(space, reply.len())?;
     }
     Ok(())
 }

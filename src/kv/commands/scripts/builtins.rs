@@ -8,7 +8,7 @@ use crate::calls::failure::{NOT_AN_INTEGER, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
-use crate::commands::cross::everywhere;
+use crate::commands::cross::all_slots;
 
 /// Executes a gateway command that the command table allows in scripts.
 pub(crate) fn run_builtin(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -18,7 +18,7 @@ pub(crate) fn run_builtin(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
         Id::SELECT => select,
         Id::TIME => time,
         Id::WAIT | Id::WAITAOF => wait,
-        _ => everywhere::run_keyspace_command,
+        _ => all_slots::run_keyspace_command,
     };
     handler(space, args, reply)
 }

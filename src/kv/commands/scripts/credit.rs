@@ -8,19 +8,19 @@ use sunstar_meter as meter;
 
 use crate::calls::keyspace::Keyspace;
 
-/// Bytes that Lua takes for one byte of a reply, if its elements are short.
+/// The bytes of Lua memory needed per byte of a command's reply, if the reply's elements are short.
 const MEMORY_PER_REPLY_BYTE: u64 = 10;
 
 /// Command replies raise a script's memory limit by at most `STATE_SIZE_FACTOR_MAX` times the group's size, up to `MEMORY_MAX`.
 const STATE_SIZE_FACTOR_MAX: u64 = 4;
 const MEMORY_MAX: u64 = 2 << 30;
 
-/// Each removal adds a call's work limit divided by this to the budget: 8,000 instructions, or about twenty commands.
+/// Divides a call's work limit to get the extra work granted per removal: 8,000 instructions, or about 20 commands.
 const REMOVAL_CREDIT_DIVISOR: u64 = 50_000;
 
 /// The smallest increases of the memory and work limits that are worth passing to the interpreter.
 const MEMORY_CREDIT_BYTES_MIN: u64 = 1 << 20;
-const REMOVALS_PER_STEP: u64 = 64;
+const REMOVALS_PER_GRANT: u64 = 64;
 
 /// The extra memory and work granted to one script for the data that it reads and removes.
 pub(super) struct ScriptCredit {
@@ -42,7 +42,7 @@ pub(super) struct ScriptCredit {
 impl ScriptCredit {
     pub(super) fn new(space: &Keyspace<'_>) -> Self {
         let state = space.state();
-        // Between two garbage collections a script may use twice its memory limit.
+        // Grant half of the free memory, because a script may use twice its limit between two garbage collections.
         let free_bytes =
             if space.charges_working_memory() { space.free_bytes() as u64 / 2 } else { MEMORY_MAX };
         Self {
@@ -53,7 +53,7 @@ impl ScriptCredit {
             unpacking_raises_limits: space.unpacking_raises_limits(),
             work_per_removal: space.limits.work_max / REMOVAL_CREDIT_DIVISOR,
             extra_work: 0,
-            lowest_state_bytes: state.nominal_bytes(),
+            lowest_state_bytes: state.v3_data_bytes(),
         }
     }
 
@@ -64,7 +64,7 @@ impl ScriptCredit {
         let memory = (MEMORY_PER_REPLY_BYTE * reply_bytes as u64).min(left);
         self.extra_memory_bytes += memory;
         self.pending_credit.memory += memory;
-        let bytes = space.state().nominal_bytes();
+        let bytes = space.state().v3_data_bytes();
         if bytes < self.lowest_state_bytes {
             let work = self.work_per_removal.min(meter::used().saturating_sub(self.extra_work));
             meter::raise_work_limit(work);
@@ -87,7 +87,7 @@ impl ScriptCredit {
 
     pub(super) fn take_pending(&mut self) -> Option<LimitIncrease> {
         let is_worthwhile = self.pending_credit.memory >= MEMORY_CREDIT_BYTES_MIN
-            || self.pending_credit.work > REMOVALS_PER_STEP * self.work_per_removal;
+            || self.pending_credit.work > REMOVALS_PER_GRANT * self.work_per_removal;
         is_worthwhile.then(|| std::mem::take(&mut self.pending_credit))
     }
 }

@@ -14,10 +14,10 @@ use sunstar_lua::LimitIncrease;
 
 use super::credit::ScriptCredit;
 use super::legacy::{self, BYTES_PER_INSTRUCTION, COMMAND_COST};
-use crate::calls::failure::{Failure, formatted, static_error};
+use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, whole};
+use crate::calls::{Args, Outcome, atomicity};
 
 const NON_LOCAL_KEY_ERROR: &str =
     "ERR Script attempted to access a non local key in a cluster node";
@@ -54,10 +54,11 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
 
     fn call_as(&mut self, name: &[u8], args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
         let (mut reply, mut work) = (self.space.inner_reply(mem::take(out)), COMMAND_COST);
-        let (held, is_undoable) = (self.space.tables().v3_memory_bytes(), self.space.is_undoable());
+        let (bytes_before, is_undoable) =
+            (self.space.tables().v3_memory_bytes(), self.space.is_undoable());
         let mut outcome = self.execute(name, args, &mut reply, &mut work);
         if is_undoable && !outcome.as_ref().is_err_and(Failure::is_limit) {
-            outcome = whole::check_call_limits(self.space, reply.len())
+            outcome = atomicity::check_call_limits(self.space, reply.len())
                 .and_then(|()| self.space.check_working_memory(2 * reply.len()))
                 .and(outcome);
         }
@@ -75,10 +76,11 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
             reply.error(if is_non_local { NON_LOCAL_KEY_ERROR } else { failure.message() });
         }
         *out = reply.into_bytes();
-        if let Some(account) = &mut self.script_credit {
-            account.credit_command(self.space, out.len());
+        if let Some(credit) = &mut self.script_credit {
+            credit.credit_command(self.space, out.len());
         }
-        let grown = u64::try_from(self.space.tables().v3_memory_bytes() - held).unwrap_or(0);
+        let grown =
+            u64::try_from(self.space.tables().v3_memory_bytes() - bytes_before).unwrap_or(0);
         if self.space.rules().meters_calls() {
             0
         } else {
@@ -155,11 +157,11 @@ impl ScriptHost<'_, '_> {
         let (slot, database) = (self.space.slot, self.space.scope.database);
         let outcome = self.space.dispatch(args, reply);
         self.space.slot = slot;
-        let mut notes = self.space.state().script_notes.borrow_mut();
-        notes.count_command(args.command, outcome.is_err());
+        let mut activity = self.space.state().script_activity.borrow_mut();
+        activity.count_command(args.command, outcome.is_err());
         if self.is_monitored {
-            let call = &encode_truncated(name, &args.all[1..], notes.remaining_bytes());
-            notes.push(ScriptNote::MonitoredCommand { database, call });
+            let call = &encode_truncated(name, &args.all[1..], activity.remaining_bytes());
+            activity.push(ScriptNote::MonitoredCommand { database, call });
         }
         outcome
     }
@@ -198,12 +200,12 @@ impl ScriptHost<'_, '_> {
         };
         let needs: Vec<_> = args.command.permissions(args.all).map(amend).collect();
         sunstar_meter::charge_bytes(0, self.grants_bytes * (1 + needs.len()));
-        let verdict = grants.check(&name, &needs);
-        sunstar_meter::surcharge(grants.take_steps() / 2);
-        verdict.map_err(|denial| {
+        let result = grants.check(&name, &needs);
+        sunstar_meter::charge_newer_cost(grants.take_steps() / 2);
+        result.map_err(|denial| {
             let (reason, object) = match denial {
                 Denial::Unmet(_, Need::AllKeys(pattern)) if follows_redis_7_4 => {
-                    return formatted(sort_pattern_error(args.all, pattern));
+                    return owned_error(sort_pattern_error(args.all, pattern));
                 }
                 Denial::Command => ("command", &name[..]),
                 Denial::Unmet(_, need) | Denial::Undecided(need) => match need {
@@ -214,7 +216,7 @@ impl ScriptHost<'_, '_> {
             if is_called {
                 let (client, user, reason) = (self.client_id, grants.user, reason.as_bytes());
                 let object = &object[..object.len().min(LONG_KEY_MAX)];
-                self.space.state().script_notes.borrow_mut().push(ScriptNote::Denied {
+                self.space.state().script_activity.borrow_mut().push(ScriptNote::Denied {
                     client,
                     user,
                     reason,
@@ -229,7 +231,7 @@ impl ScriptHost<'_, '_> {
                 Denial::Unmet(_, Need::Channel(_)) => "No permissions to access a channel",
                 _ => "No permissions to access a key",
             };
-            formatted(format!("ERR ACL failure in script: {reason}"))
+            owned_error(format!("ERR ACL failure in script: {reason}"))
         })
     }
 }

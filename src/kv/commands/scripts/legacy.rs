@@ -13,7 +13,7 @@ use crate::commands::keyspace::next_slots;
 /// The estimated cost of a simple command, in Lua instructions.
 pub(super) const COMMAND_COST: u64 = 100;
 
-/// Bytes that are copied or hashed in the time of one instruction.
+/// The number of bytes copied or hashed per metered instruction.
 pub(super) const BYTES_PER_INSTRUCTION: u64 = 8;
 
 /// The estimated cost of processing one collection element, in Lua instructions.

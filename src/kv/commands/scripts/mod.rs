@@ -1,12 +1,12 @@
 //! Runs Lua scripts in the state machine. Calls and records: `schema/scripts.md`.
 //!
-//! The call carries the user's permissions, and the source or its name (`named`).
+//! The call carries the user's permissions, and the script's source or its SHA-1 (`by_hash`).
 
 pub(super) mod builtins;
+pub(super) mod by_hash;
 mod credit;
 mod host;
 mod legacy;
-pub(super) mod named;
 pub(super) mod registry;
 
 use sunstar_base::signal::Signal;
@@ -23,7 +23,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::script_notes::ScriptStopTime;
+use crate::state::script_activity::ScriptStopTime;
 
 /// The instruction limit of a script before cluster version 4.
 const LEGACY_WORK_MAX: usize = 50_000_000;
@@ -36,10 +36,10 @@ pub(super) fn run_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     // The arguments take memory twice: in the call and in the interpreter.
     let bytes = reply.copied_bytes() + 2 * args.iter().map(|it| it.len()).sum::<usize>();
     space.check_working_memory(bytes)?;
-    space.with_working_memory(bytes, |space| interpret(space, args, reply))
+    space.with_working_memory(bytes, |space| run_lua(space, args, reply))
 }
 
-fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let may_write = !args.command.is_read();
     let &[_, flags, grants, function, source, count, ref rest @ ..] = args.all else {
         return Err(SYNTAX);
@@ -60,7 +60,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         space.random_below(usize::MAX)
     };
     meter::charge(SCRIPT_BASE_COST + 30 * rest.len() as u64);
-    let (is_undoable, brought_data) = (space.is_undoable(), space.adds_data);
+    let (is_undoable, added_data) = (space.is_undoable(), space.adds_data);
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());
     let collects_garbage = space.rules().collects_garbage();
     let invocation = Invocation {
@@ -95,7 +95,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         script_credit,
     };
     let result = sunstar_lua::run(&invocation, &mut host);
-    let lacks_room = match &result {
+    let is_oom = match &result {
         Err(OverLimit::Memory(_)) => {
             host.script_credit.as_ref().is_some_and(ScriptCredit::is_memory_capped)
         }
@@ -104,13 +104,13 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     };
     let command_limit = host.limit_error.filter(|_| !meter::is_exhausted());
     let command_limit =
-        command_limit.or_else(|| lacks_room.then(|| space.budget.exhausted().into()));
+        command_limit.or_else(|| is_oom.then(|| space.budget.exhausted_error().into()));
     // A per-group step has lower limits than a call, so a script that exceeds them is retried at the gateway.
-    let strays = result.is_err() && space.key_usage.group_step.is_some();
-    let command_limit = command_limit.or_else(|| strays.then(|| space.abort_step()));
+    let must_abort = result.is_err() && space.key_usage.group_step.is_some();
+    let command_limit = command_limit.or_else(|| must_abort.then(|| space.abort_step()));
     space.is_in_script = false;
     if words().any(|word| word == ALLOW_OOM) {
-        space.adds_data = brought_data;
+        space.adds_data = added_data;
     }
     let has_overrun = match &result {
         // Cluster version 3 also counted a script that merely returned a limit error's text as having exceeded the limit.
@@ -118,11 +118,11 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         Err(exceeded) => command_limit.is_none() && !matches!(exceeded, OverLimit::Reply(_)),
     };
     let runs_again = matches!(command_limit, Some(Failure::Locked | Failure::NoMemory(_)));
-    let mut notes = space.state().script_notes.borrow_mut();
-    notes.end_script(!runs_again);
-    notes.last_script_stop =
-        if has_overrun { ScriptStopTime::JustNow } else { notes.last_script_stop };
-    drop(notes);
+    let mut activity = space.state().script_activity.borrow_mut();
+    activity.end_script(!runs_again);
+    activity.last_script_stop =
+        if has_overrun { ScriptStopTime::JustNow } else { activity.last_script_stop };
+    drop(activity);
     // Remember the script, or a pipeline that repeats an infinite loop would block its group for minutes.
     if has_overrun && space.is_in_log_entry() {
         space.state_mut().over_limit_scripts.push(identity());
@@ -143,7 +143,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
 /// Replies with the milliseconds since this replica last stopped a script at its limit, or null (`STOPPED`). Like any
 /// read, it waits for a running script to end.
 pub(super) fn ms_since_stop(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    match space.state().script_notes.borrow().last_script_stop {
+    match space.state().script_activity.borrow().last_script_stop {
         ScriptStopTime::At(millis) if !space.is_in_log_entry() => {
             reply.integer(space.tables().read_time_ms().saturating_sub(millis).cast_signed());
         }

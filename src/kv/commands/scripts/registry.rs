@@ -8,9 +8,9 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_store::collection::{Collection, Format, Kind};
 use sunstar_store::encoding::content_hash;
-use sunstar_store::table::records::LIBRARIES;
+use sunstar_store::table::records::LIBRARIES_RECORD;
 
-use crate::calls::failure::{Failure, SYNTAX, formatted, static_error, static_limit};
+use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
@@ -28,7 +28,7 @@ type Library<'a> = Vec<&'a [u8]>;
 
 pub(crate) fn is_registry_record(name: &[u8], form: Format) -> bool {
     match form {
-        Format::String => name == LIBRARIES,
+        Format::String => name == LIBRARIES_RECORD,
         Format::Packed(kind) | Format::FirstPart(kind) | Format::NextPart(kind) => {
             kind == Kind::Hash && matches!(name, LOADED_SCRIPTS_RECORD | EVAL_SCRIPTS_RECORD)
         }
@@ -70,9 +70,9 @@ pub(crate) fn handle_write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
             space.record_cursor(LOADED_SCRIPTS_RECORD).remove();
             space.record_cursor(EVAL_SCRIPTS_RECORD).remove();
         }
-        [how @ (b"DELETE" | b"DISCARD"), name] => edit_libraries(space, &[], |all| {
+        [subcommand @ (b"DELETE" | b"DISCARD"), name] => edit_libraries(space, &[], |all| {
             let removed = all.extract_if(.., |library| library[0] == name).count();
-            if removed > 0 || how == b"DISCARD" {
+            if removed > 0 || subcommand == b"DISCARD" {
                 Ok(())
             } else {
                 Err(static_error("ERR Library not found"))
@@ -127,19 +127,19 @@ fn add_libraries(
     quote: &str,
 ) -> Outcome {
     space.adds_data = true;
-    let (new_names, new_ones): (BTreeSet<_>, BTreeSet<_>) =
+    let (new_names, new_libraries): (BTreeSet<_>, BTreeSet<_>) =
         new.iter().map(|library| (library[0], library)).unzip();
     edit_libraries(space, new, |all| {
         all.retain(|old| match policy {
             b"FLUSH" => false,
             b"REPLACE" => !new_names.contains(old[0]),
-            b"ENSURE" => !new_ones.contains(old),
+            b"ENSURE" => !new_libraries.contains(old),
             _ => true,
         });
         let (mut names, mut functions) = (BTreeSet::new(), BTreeSet::new());
         for library in all.iter().chain(new) {
             if !names.insert(library[0]) {
-                return Err(formatted(format!(
+                return Err(owned_error(format!(
                     "ERR Library {quote}{}{quote} already exists",
                     escape_name(library[0])
                 )));
@@ -147,7 +147,7 @@ fn add_libraries(
             if let Some(name) =
                 library[2..].iter().find(|it| !functions.insert(it.to_ascii_lowercase()))
             {
-                return Err(formatted(format!(
+                return Err(owned_error(format!(
                     "ERR Function {} already exists",
                     escape_name(name)
                 )));
@@ -175,7 +175,7 @@ fn edit_libraries(
             "ERR all function libraries together would exceed 1 MiB: delete or shorten one",
         ));
     }
-    let mut cursor = space.record_cursor(LIBRARIES);
+    let mut cursor = space.record_cursor(LIBRARIES_RECORD);
     if libraries.is_empty() {
         cursor.remove();
     } else {
@@ -185,7 +185,7 @@ fn edit_libraries(
 }
 
 fn stored_libraries<'a>(space: &'a Keyspace<'_>) -> &'a [u8] {
-    space.record(LIBRARIES).map_or(&[], |record| record.value())
+    space.record(LIBRARIES_RECORD).map_or(&[], |record| record.value())
 }
 
 fn decode_library(bytes: &[u8]) -> Result<Library<'_>, Failure> {

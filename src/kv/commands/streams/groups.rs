@@ -3,7 +3,7 @@
 use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, Header};
+use sunstar_store::collection::{Collection, StreamHeader};
 
 use super::lookup::{bad_subcommand, check_name, group_of_subcommand};
 use super::options::take_value;
@@ -35,7 +35,7 @@ pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         }
         check_name(args[3])?;
         if stream.is_empty() {
-            stream.set_header(Header::default());
+            stream.set_header(StreamHeader::default());
         }
         stream.add_group(args[3], position, rules);
         reply.ok();
@@ -72,13 +72,13 @@ pub(super) fn create_consumer(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let date = space.unix_ms();
+    let unix_ms = space.unix_ms();
     edit_stream(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
         check_name(args[4])?;
         let is_new = group.consumer(stream, args[4]).is_none();
         if is_new {
-            group.add_consumer(stream, args[4], date);
+            group.add_consumer(stream, args[4], unix_ms);
             stream.put_group(args[3], &group);
         }
         reply.integer(is_new.into());

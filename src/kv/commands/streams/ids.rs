@@ -3,13 +3,13 @@
 use sunstar_rdb::StreamId;
 
 use crate::calls::arguments::End;
-use crate::calls::failure::{Failure, formatted, static_error};
+use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::work;
 
 const INVALID_ID: Failure =
     static_error("ERR Invalid stream ID specified as stream command argument");
 
-/// The ID that `XADD` asks for.
+/// The entry ID argument of `XADD`: explicit, or partly or fully generated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewId {
     /// `*`: a fully generated ID.
@@ -29,12 +29,12 @@ impl NewId {
     }
 
     /// Returns the ID for a new entry, given the stream's `last` ID and the current time.
-    pub(super) fn resolve(self, last: StreamId, date_ms: u64) -> Result<StreamId, Failure> {
+    pub(super) fn resolve(self, last: StreamId, unix_ms: u64) -> Result<StreamId, Failure> {
         let next = last.next().ok_or(static_error(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;
         match self {
-            Self::Auto => Ok(next.max(StreamId::new(date_ms, 0))),
+            Self::Auto => Ok(next.max(StreamId::new(unix_ms, 0))),
             Self::AutoSequence(ms) if ms >= next.parts()[0] => Ok(next.max(StreamId::new(ms, 0))),
             Self::Exactly(id) if id >= next => Ok(id),
             _ => Err(static_error(
@@ -66,7 +66,7 @@ pub(super) fn parse_bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
         b"+" => Ok(StreamId::MAX),
         [b'(', id @ ..] => {
             let id = parse(id, sequence)?.0.checked_add_signed(inward).map(StreamId);
-            id.ok_or_else(|| formatted(format!("ERR invalid {name} ID for the interval")))
+            id.ok_or_else(|| owned_error(format!("ERR invalid {name} ID for the interval")))
         }
         _ => parse(text, sequence),
     }

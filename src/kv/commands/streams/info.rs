@@ -5,7 +5,7 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Consumer, ConsumerId, Group, LagCounters};
 
 use super::lookup::{NO_KEY_ERROR, bad_subcommand, group_of_subcommand};
-use super::{replies, trimming};
+use super::{replies, trim};
 use crate::calls::arguments::{abs_usize, is_arg, parse_int};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
@@ -20,16 +20,16 @@ pub(super) fn xinfo_consumers(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (stream, date) = (existing_stream(space, args)?, space.unix_ms());
+    let (stream, unix_ms) = (existing_stream(space, args)?, space.unix_ms());
     let group = group_of_subcommand(&stream, args)?;
-    let since = |time_ms| date.saturating_sub(time_ms).cast_signed();
+    let elapsed = |time_ms| unix_ms.saturating_sub(time_ms).cast_signed();
     reply.array(group.consumer_count(&stream));
     for (name, consumer) in group.consumers(&stream) {
         reply.map(4);
         field("name", reply).element(name)?;
         replies::write_number(group.owned_count(&stream, consumer.id), field("pending", reply));
-        field("idle", reply).integer(since(consumer.seen_ms));
-        field("inactive", reply).integer(consumer.active_ms.map_or(-1, since));
+        field("idle", reply).integer(elapsed(consumer.seen_ms));
+        field("inactive", reply).integer(consumer.active_ms.map_or(-1, elapsed));
     }
     Ok(())
 }
@@ -63,7 +63,7 @@ pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
         }
         _ => return Err(bad_subcommand(args)),
     };
-    let (counters, blocks) = (stream.lag_counters(), trimming::block_count(&stream));
+    let (counters, blocks) = (stream.lag_counters(), trim::block_count(&stream));
     reply.map(if count.is_some() { 9 } else { 10 });
     replies::write_number(counters.length, field("length", reply));
     field("radix-tree-keys", reply).count(blocks);
@@ -73,7 +73,7 @@ pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     replies::write_number(counters.entries_added(), field("entries-added", reply));
     replies::write_id(counters.first_id, field("recorded-first-entry-id", reply));
     if let Some(count) = count {
-        return FullReport { stream: &stream, counters, entries_max: count }.write(reply);
+        return FullInfoWriter { stream: &stream, counters, entries_max: count }.write(reply);
     }
     field("groups", reply).count(stream.group_count());
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
@@ -86,14 +86,14 @@ pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
 }
 
 /// The writer of the additional sections of `XINFO STREAM FULL`.
-struct FullReport<'a> {
+struct FullInfoWriter<'a> {
     stream: &'a Collection<'a>,
     counters: LagCounters,
     /// The maximum number of entries in each list of the reply.
     entries_max: usize,
 }
 
-impl FullReport<'_> {
+impl FullInfoWriter<'_> {
     fn write(&self, reply: &mut Reply) -> Outcome {
         let (stream, ranks) = (self.stream, self.stream.entry_ranks());
         field("entries", reply).array(ranks.len().min(self.entries_max));
@@ -125,7 +125,7 @@ impl FullReport<'_> {
             work::check_limits(0)?;
         }
         field("consumers", reply).array(group.consumer_count(stream));
-        group.consumers(stream).try_for_each(|named| self.write_consumer(group, named, reply))
+        group.consumers(stream).try_for_each(|consumer| self.write_consumer(group, consumer, reply))
     }
 
     fn write_consumer(

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use sunstar_base::signal::no_consumer_group;
 use sunstar_store::collection::{Collection, Group};
 
-use crate::calls::failure::{Failure, formatted, static_error, static_limit};
+use crate::calls::failure::{Failure, owned_error, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome};
 
@@ -39,7 +39,7 @@ pub(super) fn group_of_subcommand(
 ) -> Result<Group, Failure> {
     stream.group(args[3]).ok_or_else(|| {
         let [key, group] = [args[2], args[3]].map(truncate_for_error);
-        formatted(no_consumer_group(format_args!(
+        owned_error(no_consumer_group(format_args!(
             "No such consumer group '{group}' for key name '{key}'"
         )))
     })
@@ -47,7 +47,7 @@ pub(super) fn group_of_subcommand(
 
 pub(super) fn no_group_error(names: [&[u8]; 2], context: &str) -> Failure {
     let [key, group] = names.map(truncate_for_error);
-    formatted(no_consumer_group(format_args!(
+    owned_error(no_consumer_group(format_args!(
         "No such key '{key}' or consumer group '{group}'{context}"
     )))
 }
@@ -61,10 +61,10 @@ pub(super) const fn check_name(name: &[u8]) -> Outcome {
 }
 
 pub(super) fn bad_subcommand(args: Args<'_>) -> Failure {
-    let (container, own) =
+    let (container, subcommand) =
         (truncate_for_error(args[0]).to_ascii_uppercase(), truncate_for_error(args[1]));
-    formatted(format!(
-        "ERR unknown subcommand or wrong number of arguments for '{own}'. Try {container} HELP."
+    owned_error(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {container} HELP."
     ))
 }
 

@@ -10,38 +10,38 @@
 //! Each delivery is a write, so it is in the log before its consumer receives it. Arguments are checked in Redis'
 //! order, which often looks at the key first.
 
-mod acknowledging;
-mod adding;
-mod claiming;
-mod deleting;
-mod delivering;
+mod ack;
+mod add;
+mod claim;
+mod consumer;
+mod delete;
 mod groups;
 mod ids;
 mod info;
 mod lookup;
-mod member;
 mod options;
 mod pending;
 mod query;
-mod reading;
+mod read;
+mod read_group;
 mod references;
 mod replies;
-mod trimming;
+mod trim;
 
 use sunstar_commands::StreamCommand;
 
-pub(super) use self::delivering::validate_group_read;
+pub(super) use self::read_group::validate_group_read;
 use crate::calls::Handler;
 use crate::calls::failure::unknown_subcommand;
 
 pub(super) const fn handler(id: StreamCommand) -> Handler {
     match id {
-        StreamCommand::XACK => acknowledging::xack,
-        StreamCommand::XACKDEL | StreamCommand::XDELEX => deleting::delete_ids,
-        StreamCommand::XADD => adding::xadd,
-        StreamCommand::XAUTOCLAIM => claiming::claim_idle,
-        StreamCommand::XCLAIM => claiming::xclaim,
-        StreamCommand::XDEL => deleting::xdel,
+        StreamCommand::XACK => ack::xack,
+        StreamCommand::XACKDEL | StreamCommand::XDELEX => delete::delete_ids,
+        StreamCommand::XADD => add::xadd,
+        StreamCommand::XAUTOCLAIM => claim::claim_idle,
+        StreamCommand::XCLAIM => claim::xclaim,
+        StreamCommand::XDEL => delete::xdel,
         StreamCommand::XGROUP_CREATE => groups::create,
         StreamCommand::XGROUP_CREATECONSUMER => groups::create_consumer,
         StreamCommand::XGROUP_DELCONSUMER => groups::delete_consumer,
@@ -50,15 +50,15 @@ pub(super) const fn handler(id: StreamCommand) -> Handler {
         StreamCommand::XINFO_CONSUMERS => info::xinfo_consumers,
         StreamCommand::XINFO_GROUPS => info::xinfo_groups,
         StreamCommand::XINFO_STREAM => info::xinfo_stream,
-        StreamCommand::XLEN => reading::xlen,
-        StreamCommand::XNACK => acknowledging::xnack,
+        StreamCommand::XLEN => read::xlen,
+        StreamCommand::XNACK => ack::xnack,
         StreamCommand::XPENDING => pending::xpending,
-        StreamCommand::XRANGE | StreamCommand::XREVRANGE => reading::xrange,
-        StreamCommand::XREAD => reading::xread,
-        StreamCommand::XREADGROUP => delivering::xreadgroup,
-        StreamCommand::XSETID => adding::xsetid,
-        StreamCommand::XTRIM => trimming::xtrim,
-        // Gateways answer `HELP`.
+        StreamCommand::XRANGE | StreamCommand::XREVRANGE => read::xrange,
+        StreamCommand::XREAD => read::xread,
+        StreamCommand::XREADGROUP => read_group::xreadgroup,
+        StreamCommand::XSETID => add::xsetid,
+        StreamCommand::XTRIM => trim::xtrim,
+        // The `HELP` subcommands need no handler here, because the gateway answers them.
         StreamCommand::XGROUP
         | StreamCommand::XGROUP_HELP
         | StreamCommand::XINFO

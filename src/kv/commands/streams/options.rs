@@ -6,22 +6,22 @@ use sunstar_rdb::StreamId;
 
 use super::ids::{self, NewId};
 use crate::calls::arguments::{is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
+use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Outcome};
 
 /// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
 pub(super) struct AddTrimOptions {
-    pub(super) threshold: Option<TrimTo>,
+    pub(super) threshold: Option<TrimThreshold>,
     pub(super) is_approximate: bool,
     pub(super) limit: Option<usize>,
     pub(super) policy: Option<DeletePolicy>,
-    pub(super) needs_stream: bool,
+    pub(super) no_mkstream: bool,
     pub(super) id: Option<NewId>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum TrimTo {
+pub(super) enum TrimThreshold {
     MaxLen(usize),
     MinId(StreamId),
 }
@@ -32,9 +32,9 @@ pub(super) enum DeletePolicy {
     /// `KEEPREF`: the entry's ID stays in the groups' pending lists.
     #[default]
     KeepReferences,
-    /// The entry counts as acknowledged in all groups.
+    /// `DELREF`: the entry counts as acknowledged in all consumer groups.
     DeleteReferences,
-    /// The entry stays unless all groups have read and acknowledged it.
+    /// `ACKED`: the entry is kept unless all consumer groups have read and acknowledged it.
     Acknowledged,
 }
 
@@ -69,7 +69,7 @@ impl AddTrimOptions {
             } else if !adds {
                 return Err(SYNTAX);
             } else if is_arg(word, "NOMKSTREAM") {
-                options.needs_stream = true;
+                options.no_mkstream = true;
             } else {
                 options.id = Some(NewId::parse(word)?);
             }
@@ -90,14 +90,14 @@ impl AddTrimOptions {
                 "MAXLEN and MINID options at the same time are not compatible",
             ));
         }
-        if let [sign @ (b"~" | b"="), _, ..] = **rest {
-            (self.is_approximate, *rest) = (sign == b"~", &rest[1..]);
+        if let [modifier @ (b"~" | b"="), _, ..] = **rest {
+            (self.is_approximate, *rest) = (modifier == b"~", &rest[1..]);
         }
         let threshold = rest.split_off_first().ok_or(SYNTAX)?;
         self.threshold = Some(if is_arg(word, "MAXLEN") {
-            TrimTo::MaxLen(parse_u64(threshold, "ERR The MAXLEN argument must be >= 0.")?)
+            TrimThreshold::MaxLen(parse_u64(threshold, "ERR The MAXLEN argument must be >= 0.")?)
         } else {
-            TrimTo::MinId(ids::parse(threshold, 0)?)
+            TrimThreshold::MinId(ids::parse(threshold, 0)?)
         });
         Ok(())
     }
@@ -108,7 +108,7 @@ pub(super) fn parse_u64(text: &[u8], if_negative: &'static str) -> Result<usize,
 }
 
 fn syntax_error(reason: &str) -> Failure {
-    formatted(format!("ERR syntax error, {reason}"))
+    owned_error(format!("ERR syntax error, {reason}"))
 }
 
 /// Takes the option's value from `rest`, if `word` is that option and a value follows.

@@ -6,8 +6,8 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, ConsumerId, Delivery, Group};
 
+use super::consumer::is_idle;
 use super::lookup;
-use super::member::is_idle;
 use super::{ids, replies};
 use crate::calls::arguments::{End, abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX};
@@ -29,19 +29,19 @@ pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     let stream = space.look_up_collection(args[1], Stream)?;
     let group = lookup::consumer_group(&stream, args)?;
     let Some(filter) = filter else { return write_summary(&stream, &group, space.rules(), reply) };
-    let (date, mut rows, mut count) = (space.unix_ms(), space.inner_reply(Vec::new()), 0);
+    let (unix_ms, mut rows, mut count) = (space.unix_ms(), space.inner_reply(Vec::new()), 0);
     let mut candidates =
-        filter.candidates(&stream, group, date).take_while(|it| it.0 <= filter.last_id);
+        filter.candidates(&stream, group, unix_ms).take_while(|it| it.0 <= filter.last_id);
     while count < filter.entries_max
         && let Some((id, delivery)) = candidates.next()
     {
         work::check_limits(0)?;
-        if is_idle(delivery, filter.min_idle_ms, date) {
+        if is_idle(delivery, filter.min_idle_ms, unix_ms) {
             let Delivery { owner, time_ms, .. } = delivery;
             rows.array(4);
             replies::write_id(id, &mut rows);
             rows.element(group.name_of(&stream, owner))?;
-            let idle_ms = date.saturating_sub(time_ms).cast_signed();
+            let idle_ms = unix_ms.saturating_sub(time_ms).cast_signed();
             rows.integer(if owner == ConsumerId::UNOWNED { -1 } else { idle_ms });
             replies::write_number(delivery.count, &mut rows);
             count += 1;
@@ -105,14 +105,14 @@ impl<'a> PendingFilter<'a> {
         &self,
         stream: &'s Collection<'s>,
         group: Group,
-        date_ms: u64,
+        unix_ms: u64,
     ) -> Box<dyn Iterator<Item = (StreamId, Delivery)> + 's> {
         let owner = match self.consumer.map(|name| group.consumer(stream, name)) {
             Some(None) => return Box::new(std::iter::empty()),
             consumer => consumer.flatten().map(|it| it.id),
         };
         let time_ms = (self.min_idle_ms > 0)
-            .then(|| date_ms.saturating_sub(self.min_idle_ms.cast_unsigned()));
+            .then(|| unix_ms.saturating_sub(self.min_idle_ms.cast_unsigned()));
         group.filter_pending(stream, owner, self.first_id, time_ms)
     }
 }

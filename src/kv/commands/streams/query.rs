@@ -4,7 +4,7 @@ use sunstar_commands::Id;
 
 use super::options::take_value;
 use crate::calls::arguments::{abs_usize, is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
+use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome, number};
 use crate::commands::collections::pops::deadline_after;
@@ -33,33 +33,34 @@ impl<'a> ReadQuery<'a> {
         }
         (query.keys, query.ids) = rest[1..].split_at((rest.len() - 1) / 2);
         if query.keys.len() != query.ids.len() {
-            let (name, sign) = (args.command.name, if args.id() == Id::XREAD { '$' } else { '>' });
-            return Err(formatted(format!(
-                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
+            let (name, special_id) =
+                (args.command.name, if args.id() == Id::XREAD { '$' } else { '>' });
+            return Err(owned_error(format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{special_id}' must be specified."
             )));
         }
         Ok(query)
     }
 
-    /// Returns the reply size at which reading one stream stops, given `room` bytes for all streams.
-    pub(super) fn bytes_max(&self, room: usize) -> usize {
+    /// Returns the reply size at which reading one stream stops, given `total_bytes` bytes for all streams.
+    pub(super) fn bytes_max(&self, total_bytes: usize) -> usize {
         if self.limit < usize::MAX {
             usize::MAX
         } else {
-            (room.min(DEFAULT_REPLY_BYTES) / self.keys.len()).max(1)
+            (total_bytes.min(DEFAULT_REPLY_BYTES) / self.keys.len()).max(1)
         }
     }
 
     fn read_option(&mut self, space: &Keyspace<'_>, id: Id, rest: &mut &[&'a [u8]]) -> Outcome {
         let check_grouped = |option: &str| match id {
-            Id::XREAD => Err(formatted(format!(
+            Id::XREAD => Err(owned_error(format!(
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             ))),
             _ => Ok(()),
         };
         let word = rest.split_off_first().ok_or(SYNTAX)?;
-        if let Some(given) = take_value(word, "COUNT", rest) {
-            self.limit = Some(parse_int(given)?).filter(|&it| it > 0).map_or(usize::MAX, abs_usize);
+        if let Some(value) = take_value(word, "COUNT", rest) {
+            self.limit = Some(parse_int(value)?).filter(|&it| it > 0).map_or(usize::MAX, abs_usize);
         } else if let Some(timeout) = take_value(word, "BLOCK", rest) {
             let millis = number::to_i64(timeout)
                 .ok_or(static_error("ERR timeout is not an integer or out of range"))?;

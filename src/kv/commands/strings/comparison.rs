@@ -14,7 +14,7 @@ use crate::calls::{Args, Outcome, work};
 /// The length of a value's digest, in hexadecimal digits.
 const DIGEST_DIGITS: usize = 16;
 
-/// Bytes that are hashed in the time of one instruction.
+/// The number of bytes hashed per metered instruction.
 const BYTES_PER_INSTRUCTION: u64 = 32;
 
 /// A value condition: `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.

@@ -5,13 +5,13 @@ use std::ops::RangeInclusive;
 
 use sunstar_store::string::StrRef;
 
-use super::storing::store_string;
-use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
+use super::store::store_string;
+use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::keys::lifetimes::{TtlForm, parse_expiry};
+use crate::commands::keys::expiry::{ExpiryFormat, parse_expiry};
 
 /// The sentinel for infinity: greater than any decimal and than the default bounds.
 const INFINITY: i128 = i128::MAX;
@@ -30,7 +30,7 @@ struct Options<'a> {
     upper_bound: Option<&'a [u8]>,
     /// `SATURATE`: clamps an out-of-bounds result to the bound, instead of leaving the counter unchanged.
     saturates: bool,
-    expiry_option: Option<(TtlForm, &'a [u8])>,
+    expiry_option: Option<(ExpiryFormat, &'a [u8])>,
     persists: bool,
     /// `ENX`: a key that has an expiry keeps it.
     keeps_expiry: bool,
@@ -42,12 +42,12 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let bounds = options.bounds(kind)?;
     let expiry = options.expiry(space, key)?;
     // A long string cannot be a number, so it is replaced by an empty one, which fails to parse.
-    let held = space.value(key)?.map_or(Some(&b"0"[..]), StrRef::as_short).unwrap_or_default();
-    let held = require_finite(kind.parse(held, "value")?, "value")?;
-    let sum = held.saturating_add(increment).clamp(1 - INFINITY, INFINITY - 1);
+    let current = space.value(key)?.map_or(Some(&b"0"[..]), StrRef::as_short).unwrap_or_default();
+    let current = require_finite(kind.parse(current, "value")?, "value")?;
+    let sum = current.saturating_add(increment).clamp(1 - INFINITY, INFINITY - 1);
     let is_applied = options.saturates || bounds.contains(&sum);
-    let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { held };
-    let texts = [kind.text(result)?, kind.text(result.saturating_sub(held))?];
+    let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { current };
+    let texts = [kind.text(result)?, kind.text(result.saturating_sub(current))?];
     if is_applied {
         store_string(space, key, texts[0].as_bytes(), expiry, !options.persists);
     }
@@ -78,8 +78,8 @@ impl<'a> Options<'a> {
                 b"PERSIST" => mem::replace(&mut options.persists, true),
                 b"ENX" => mem::replace(&mut options.keeps_expiry, true),
                 name => {
-                    let until = TtlForm::from_option(name).ok_or(SYNTAX)?;
-                    options.expiry_option.replace((until, operand()?)).is_some()
+                    let form = ExpiryFormat::from_option(name).ok_or(SYNTAX)?;
+                    options.expiry_option.replace((form, operand()?)).is_some()
                 }
             };
             if is_repeated
@@ -109,8 +109,8 @@ impl<'a> Options<'a> {
         match self.expiry_option {
             None if self.keeps_expiry => Err(static_error("ERR ENX flag requires an expiration")),
             None => Ok(None),
-            Some((until, number)) => {
-                let expiry = parse_expiry(space, until, number, b"increx")?;
+            Some((form, number)) => {
+                let expiry = parse_expiry(space, form, number, b"increx")?;
                 Ok((!self.keeps_expiry || space.expiry(key) == 0).then_some(expiry))
             }
         }
@@ -127,7 +127,7 @@ impl NumberKind {
             }
             Self::Decimal => (Decimal::parse(text).map(Decimal::to_fixed_point), "a valid float"),
         };
-        number.ok_or_else(|| formatted(format!("ERR {role} is not {expected}")))
+        number.ok_or_else(|| owned_error(format!("ERR {role} is not {expected}")))
     }
 
     fn text(self, number: i128) -> Result<String, Failure> {
@@ -143,7 +143,7 @@ impl NumberKind {
 
 fn require_finite(number: i128, role: &str) -> Result<i128, Failure> {
     if number.abs() == INFINITY {
-        return Err(formatted(format!("ERR {role} cannot be Infinity")));
+        return Err(owned_error(format!("ERR {role} cannot be Infinity")));
     }
     Ok(number)
 }

@@ -6,7 +6,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
-/// The most pairs of bytes that are compared, which takes some ten milliseconds and 16 MiB.
+/// The limit on byte pairs that `LCS` compares. Reaching it takes about 10 ms and 16 MiB.
 const TABLE_CELLS_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,19 +3,19 @@
 mod comparison;
 mod increx;
 mod lcs;
+pub(super) mod mset;
 mod numbers;
 mod options;
-pub(super) mod several;
-mod storing;
+mod store;
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::StringCommand;
-use sunstar_store::slots::BATCH;
+use sunstar_store::slots::PREFETCH_BATCH;
 use sunstar_store::string::StrRef;
 
 use self::options::{Options, SetCondition};
-use self::storing::store_string;
-use super::keys::lifetimes::{TtlForm, parse_expiry};
+use self::store::store_string;
+use super::keys::expiry::{ExpiryFormat, parse_expiry};
 use crate::calls::failure::{NOT_AN_INTEGER, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -40,7 +40,7 @@ pub(super) const fn handler(id: StringCommand) -> Handler {
         StringCommand::INCREX => increx::increx,
         StringCommand::LCS => lcs::lcs,
         StringCommand::MGET => mget,
-        StringCommand::MSET | StringCommand::MSETEX | StringCommand::MSETNX => several::mset,
+        StringCommand::MSET | StringCommand::MSETEX | StringCommand::MSETNX => mset::mset,
         StringCommand::PSETEX | StringCommand::SETEX => setex,
         StringCommand::SET => set,
         StringCommand::SETNX => setnx,
@@ -63,8 +63,8 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         None => false,
         Some(SetCondition::Absent) => space.contains(key),
         Some(SetCondition::Present) => !space.contains(key),
-        Some(SetCondition::Compares(how)) => {
-            !how.holds(space.value(key)?, options.comparison_operand)?
+        Some(SetCondition::Compares(comparison)) => {
+            !comparison.holds(space.value(key)?, options.comparison_operand)?
         }
     };
     if options.returns_old_value {
@@ -82,16 +82,16 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 
 fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.check_length(args[2].len())?;
-    let there = space.contains(args[1]);
-    if !there {
+    let exists = space.contains(args[1]);
+    if !exists {
         space.put(args[1], args[2], 0);
     }
-    reply.integer(i64::from(!there));
+    reply.integer(i64::from(!exists));
     Ok(())
 }
 
 fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let expiry = parse_expiry(space, TtlForm::for_command(args.id()), args[2], args[0])?;
+    let expiry = parse_expiry(space, ExpiryFormat::for_command(args.id()), args[2], args[0])?;
     space.check_length(args[3].len())?;
     store_string(space, args[1], args[3], Some(expiry), false);
     reply.ok();
@@ -118,9 +118,9 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
         reply.maybe_text(space.look_up_value(args[1])?);
         return Ok(());
     }
-    let until = options.expiry(space, b"getex")?;
+    let deadline = options.expiry(space, b"getex")?;
     reply.maybe_text(space.look_up_value(args[1])?);
-    match until {
+    match deadline {
         Some(expiry) if expiry <= space.now_ms() => {
             space.remove(args[1]);
         }
@@ -139,7 +139,7 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     }
     reply.array(args.len() - 1);
     for (at, key) in args[1..].iter().enumerate() {
-        if at.is_multiple_of(BATCH) {
+        if at.is_multiple_of(PREFETCH_BATCH) {
             space.prefetch(args[1 + at..].iter().copied());
         }
         reply.maybe_text(space.look_up_value(key).unwrap_or(None));

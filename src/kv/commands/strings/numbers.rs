@@ -17,10 +17,10 @@ pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     } else {
         by
     };
-    let held = space.value(args[1])?.map_or(Some(0), |text| number::to_i64(text.as_short()?));
-    let held = held.ok_or(NOT_AN_INTEGER)?;
+    let current = space.value(args[1])?.map_or(Some(0), |text| number::to_i64(text.as_short()?));
+    let current = current.ok_or(NOT_AN_INTEGER)?;
     let overflow = static_error("ERR increment or decrement would overflow");
-    let sum = held.checked_add(by).ok_or(overflow)?;
+    let sum = current.checked_add(by).ok_or(overflow)?;
     space.put_keeping_ttl(args[1], sum.to_string().as_bytes());
     reply.integer(sum);
     Ok(())
@@ -37,10 +37,10 @@ pub(super) fn increment_decimal(
         None if !(space.uses_redis_reply_fixes() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
         number => Ok(number),
     };
-    let held = space.value(args[1])?.map_or(Some(&b"0"[..]), StrRef::as_short);
-    let held = read(held.ok_or(NOT_A_FLOAT)?)?;
+    let current = space.value(args[1])?.map_or(Some(&b"0"[..]), StrRef::as_short);
+    let current = read(current.ok_or(NOT_A_FLOAT)?)?;
     let by = read(args[2])?;
-    let sum = held.zip(by).and_then(|(held, by)| held.plus(by));
+    let sum = current.zip(by).and_then(|(current, by)| current.checked_add(by));
     let sum = sum.ok_or(static_error("ERR increment would produce NaN or Infinity"))?.text();
     space.put_keeping_ttl(args[1], sum.as_bytes());
     reply.bulk(sum.as_bytes());

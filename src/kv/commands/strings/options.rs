@@ -5,9 +5,9 @@ use sunstar_commands::Id;
 use super::comparison::Comparison;
 use crate::calls::Args;
 use crate::calls::failure::{Failure, SYNTAX};
+use crate::calls::inline_args::Keyword;
 use crate::calls::keyspace::Keyspace;
-use crate::calls::words::Keyword;
-use crate::commands::keys::lifetimes::{TtlForm, parse_expiry};
+use crate::commands::keys::expiry::{ExpiryFormat, parse_expiry};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Options<'a> {
@@ -18,7 +18,7 @@ pub(super) struct Options<'a> {
     pub(super) keep_ttl: bool,
     pub(super) persist: bool,
     /// The expiry option's format, and its two arguments (such as `EX` and `10`).
-    pub(super) expiry: Option<(TtlForm, [&'a [u8]; 2])>,
+    pub(super) expiry: Option<(ExpiryFormat, [&'a [u8]; 2])>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,12 +44,12 @@ impl<'a> Options<'a> {
                 b"GET" if is_set => options.returns_old_value = true,
                 b"KEEPTTL" if stores && options.expiry.is_none() => options.keep_ttl = true,
                 b"PERSIST" if !stores && options.expiry.is_none() => options.persist = true,
-                name if let Some(until) = TtlForm::from_option(name) => {
-                    let clashes = |(held, _)| held != until || !space.uses_redis_reply_fixes();
+                name if let Some(form) = ExpiryFormat::from_option(name) => {
+                    let clashes = |(earlier, _)| earlier != form || !space.uses_redis_reply_fixes();
                     if options.keep_ttl || options.persist || options.expiry.is_some_and(clashes) {
                         return Err(SYNTAX);
                     }
-                    options.expiry = Some((until, [word, words.next().ok_or(SYNTAX)?]));
+                    options.expiry = Some((form, [word, words.next().ok_or(SYNTAX)?]));
                 }
                 name if is_set && space.rules().has_newer_options() => {
                     options.set_condition(SetCondition::Compares(
@@ -69,6 +69,6 @@ impl<'a> Options<'a> {
 
     /// Returns the expiry in log time, if one is given. `name`: the command's name, for an error.
     pub(super) fn expiry(&self, space: &Keyspace<'_>, name: &[u8]) -> Result<Option<u64>, Failure> {
-        self.expiry.map(|(until, [_, number])| parse_expiry(space, until, number, name)).transpose()
+        self.expiry.map(|(form, [_, number])| parse_expiry(space, form, number, name)).transpose()
     }
 }

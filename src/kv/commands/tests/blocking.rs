@@ -2,14 +2,14 @@
 
 use super::*;
 
-fn assert_blocks(host: &mut Host, step: &str) {
+fn assert_blocks(host: &mut TestHost, step: &str) {
     let reply = host.send(&format!("BLOCK {step}"));
     assert!(reply.starts_with("+WAITING "), "{step}: {reply}");
 }
 
 #[test]
 fn push_serves_oldest_waiters_and_removes_their_records() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for step in [
         "START 1 BLPOP {t}b {t}a 0",
         "START 2 BLPOP {t}a 0",
@@ -36,7 +36,7 @@ fn push_serves_oldest_waiters_and_removes_their_records() {
 
 #[test]
 fn waiters_see_only_the_end_of_a_transaction_and_may_serve_each_other() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert_blocks(&mut host, "START 1 BLPOP {t}b 0");
     assert_blocks(&mut host, "START 2 BRPOPLPUSH {t}a {t}b 0");
     let calls = ["RPUSH {t}a x", "DEL {t}a", "BLPOP {t}a 0", "ZADD {t}a 1 m"];
@@ -47,10 +47,10 @@ fn waiters_see_only_the_end_of_a_transaction_and_may_serve_each_other() {
 
 #[test]
 fn waiter_without_lease_is_not_served_until_renewed() {
-    let losses: [fn(&mut Host); 2] =
+    let losses: [fn(&mut TestHost); 2] =
         [|host| host.now_ms += 3_000, |host| host.machine.suspend_waiter(slot(), b"1")];
     for lose in losses {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         assert_blocks(&mut host, "START 1 BZPOPMIN {t}a 0");
         lose(&mut host);
         host.assert_replies("ZADD {t}a 2 m => :1\nZCARD {t}a => :1\nBLOCK RENEW 1 BZPOPMIN {t}a 0 => *3 $4 {t}a $1 m ,2");
@@ -59,7 +59,7 @@ fn waiter_without_lease_is_not_served_until_renewed() {
 
 #[test]
 fn a_wait_ends_at_its_timeout_and_an_abandoned_one_is_forgotten() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert_blocks(&mut host, "START 1 BLMOVE {t}a {t}b LEFT LEFT 0.5");
     assert_blocks(&mut host, "START 2 BLPOP {t}a 0");
     host.now_ms += 500;
@@ -73,7 +73,7 @@ fn a_wait_ends_at_its_timeout_and_an_abandoned_one_is_forgotten() {
 
 #[test]
 fn duplicates_of_a_blocked_once_pop_only_one_element() {
-    let (mut host, once) = (Host::new(), "ONCE {t}a 1000-7-1 1 BLPOP {t}a 0");
+    let (mut host, once) = (TestHost::new(), "ONCE {t}a 1000-7-1 1 BLPOP {t}a 0");
     assert_blocks(&mut host, &format!("START lost {once}"));
     assert_blocks(&mut host, &format!("START resent {once}"));
     host.send("RPUSH {t}a x y");

@@ -8,7 +8,7 @@ use crate::{PieceSummary, SlotContent, SlotPieces};
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// Runs a command with the numbers of a range as further arguments.
-fn send_with_numbers(host: &mut Host, command: &str, numbers: std::ops::Range<u32>) -> String {
+fn send_with_numbers(host: &mut TestHost, command: &str, numbers: std::ops::Range<u32>) -> String {
     let words = command.split(' ').map(String::from).chain(numbers.map(|it| it.to_string()));
     host.call(&words.collect::<Vec<_>>())
 }
@@ -17,7 +17,7 @@ fn collect_chunks(mut round: SlotPieces) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| round.next_piece(2_000)).collect()
 }
 
-fn random_write(host: &mut Host, rng: &mut fastrand::Rng) {
+fn random_write(host: &mut TestHost, rng: &mut fastrand::Rng) {
     let (key, other, number) = (rng.u8(..6), rng.u8(..6), rng.u32(..1_500));
     if rng.u8(..4) == 0 {
         let command = ["RPUSH", "LPUSH", "SADD", "HSET", "ZADD", "HDEL", "ZREM"][rng.usize(..7)];
@@ -47,40 +47,41 @@ fn random_write(host: &mut Host, rng: &mut fastrand::Rng) {
 #[test]
 fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
     for seed in 0..4 {
-        let (mut rng, mut host) = (fastrand::Rng::with_seed(seed), Host::new());
-        let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
-        let arrival = taker.begin_import(slot()).unwrap();
+        let (mut rng, mut host) = (fastrand::Rng::with_seed(seed), TestHost::new());
+        let mut destination =
+            Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
+        let import_id = destination.begin_import(slot()).unwrap();
         let (mut backup, mut earlier, mut next) = (SlotContent::new(slot()), host.export(), 0);
         for _ in 0..12 {
-            let mut twin = host.clone_via_snapshot();
+            let mut replica = host.clone_via_snapshot();
             for _ in 0..25 {
-                random_write(&mut twin, &mut rng.clone());
+                random_write(&mut replica, &mut rng.clone());
                 random_write(&mut host, &mut rng);
             }
-            let twin_hash = twin.machine.recomputed_state_hash();
-            assert_eq!(host.machine.state_hash(), twin_hash, "seed {seed}");
+            let replica_hash = replica.machine.recomputed_state_hash();
+            assert_eq!(host.machine.state_hash(), replica_hash, "seed {seed}");
             let later = host.export();
-            for piece in collect_chunks(later.changes_since(&earlier, arrival, next)) {
-                next = taker.import_chunk(&piece).unwrap().next;
-                backup.apply(&piece).unwrap();
+            for chunk in collect_chunks(later.changes_since(&earlier, import_id, next)) {
+                next = destination.import_chunk(&chunk).unwrap().next;
+                backup.apply(&chunk).unwrap();
             }
             for database in 0..3 {
                 let keys = backup.strings(database).count() + backup.collections(database).count();
-                let counted = [&host.machine, &twin.machine, &taker]
+                let counted = [&host.machine, &replica.machine, &destination]
                     .map(|it| it.tables().keys_in(slot(), database));
                 assert_eq!(counted, [keys as u64; 3], "seed {seed}");
             }
-            assert_eq!(taker.content_hash(), later.content_hash(), "seed {seed}");
-            let expected_bytes = later.clone().with_rules(taker.rules()).bytes();
-            assert_eq!(taker.bytes(), expected_bytes, "seed {seed}");
+            assert_eq!(destination.content_hash(), later.content_hash(), "seed {seed}");
+            let expected_bytes = later.clone().with_rules(destination.rules()).bytes();
+            assert_eq!(destination.bytes(), expected_bytes, "seed {seed}");
             earlier = later;
         }
-        assert_eq!(taker.version(), ClusterVersion::SIXTH, "it has taken packed entries");
+        assert_eq!(destination.version(), ClusterVersion::SIXTH, "it has taken packed entries");
         let (export, mut target, mut sum) =
-            (backup.export_for_restore(1, None), Host::new(), 0_u64);
-        for piece in collect_chunks(export.all_chunks(Index::ZERO)) {
-            sum = sum.wrapping_add(PieceSummary::parse(&piece).unwrap().put_hash);
-            assert!(target.load_chunk(&piece).starts_with("*3"), "seed {seed}");
+            (backup.export_for_restore(1, None), TestHost::new(), 0_u64);
+        for chunk in collect_chunks(export.all_chunks(Index::ZERO)) {
+            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().put_hash);
+            assert!(target.load_chunk(&chunk).starts_with("*3"), "seed {seed}");
         }
         assert_eq!([target.machine.content_hash(), sum], [export.content_hash(); 2], "seed {seed}");
     }
@@ -88,7 +89,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
 
 #[test]
 fn collections_require_cluster_version_3() {
-    let mut old = Host::at_version(ClusterVersion::SECOND);
+    let mut old = TestHost::at_version(ClusterVersion::SECOND);
     for command in
         ["LPUSH {t}a 1", "HLEN {t}a", "IN 1 GET {t}a", "ACROSS GET a", "BLOCK START 1 BLPOP {t}a 0"]
     {
@@ -98,7 +99,7 @@ fn collections_require_cluster_version_3() {
 
 #[test]
 fn commands_for_strings_leave_a_collection_alone() {
-    let (mut host, key) = (Host::new(), &b"{t}a"[..]);
+    let (mut host, key) = (TestHost::new(), &b"{t}a"[..]);
     host.send("SADD {t}a 1");
     let commands = "GET @;GETDEL @;GETEX @ EX 1;GETSET @ x;SET @ x GET;APPEND @ x;INCR @;INCRBYFLOAT @ 1;\
         SETRANGE @ 0 x;SETBIT @ 1 1;BITFIELD @ SET u8 0 1;BITOP NOT @ @;LPUSH @ 1;ZADD @ 1 a";
@@ -119,7 +120,7 @@ fn commands_for_strings_leave_a_collection_alone() {
 #[test]
 fn key_version_changes_only_when_the_collection_does() {
     for size in [5, 900] {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         send_with_numbers(&mut host, "SADD {t}a", 0..size);
         let version = host.send("VERSION {t}a");
         host.assert_replies("SADD {t}a 1 => :0\nSREM {t}a x => :0\nSPOP {t}a 0 => ~0");
@@ -131,7 +132,7 @@ fn key_version_changes_only_when_the_collection_does() {
 
 #[test]
 fn commands_over_a_limit_fail_without_effect() {
-    let (mut host, element) = (Host::at_version(ClusterVersion::THIRD), "x".repeat(1 << 20));
+    let (mut host, element) = (TestHost::at_version(ClusterVersion::THIRD), "x".repeat(1 << 20));
     host.call(&["RPUSH", "{t}a", &element, &element, "y"]);
     for command in ["LRANGE {t}a 0 -1", "LPOP {t}a 2", "DUMP {t}a"] {
         assert!(host.send(command).starts_with("-ERR the reply would exceed"), "{command}");
@@ -154,7 +155,7 @@ fn commands_over_a_limit_fail_without_effect() {
 #[test]
 fn large_collection_is_freed_incrementally_by_its_last_owner() {
     for command in ["DEL {t}a", "SET {t}a x", "LTRIM {t}a 0 0", "PEXPIRE {t}a 0", "FLUSHSLOT"] {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         send_with_numbers(&mut host, "RPUSH {t}a", 0..30_000);
         let snapshot = host.machine.snapshot();
         host.send(command);
@@ -169,7 +170,7 @@ fn large_collection_is_freed_incrementally_by_its_last_owner() {
 #[test]
 fn every_type_survives_dump_and_restore() {
     for (command, count) in [("RPUSH", 900), ("SADD", 6), ("HSET", 1_200), ("ZADD", 6)] {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         send_with_numbers(&mut host, &format!("{command} {{t}}a"), 0..count);
         let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}a"])).unwrap();
         let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
@@ -183,26 +184,26 @@ fn every_type_survives_dump_and_restore() {
 
 #[test]
 fn encoding_matches_the_schema_example() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for command in ["RPUSH {t}l a b", "HSET {t}h f v", "ZADD {t}z 1.5 m"] {
         host.send(command);
     }
     send_with_numbers(&mut host, "RPUSH {t}q", 0..600);
     host.send("LTRIM {t}q 0 1");
-    let piece = collect_chunks(host.export().all_chunks(Index::ZERO)).concat();
+    let chunk = collect_chunks(host.export().all_chunks(Index::ZERO)).concat();
     expect_test::expect_file!["../../../../schema/collections.hex"]
-        .assert_eq(&hex_dump::of(&piece));
+        .assert_eq(&hex_dump::of(&chunk));
 }
 
 #[test]
 fn importing_collections_without_streams_needs_only_version_3() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for command in ["RPUSH {t}list", "SADD {t}set"] {
         send_with_numbers(&mut host, command, 0..1_000);
     }
     host.assert_replies("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
-    let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
-    let arrival = taker.begin_import(slot()).unwrap();
-    taker.import_all(host.export().all_chunks(arrival), 2_000);
-    assert_eq!(taker.version(), ClusterVersion::THIRD);
+    let mut target = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
+    let import_id = target.begin_import(slot()).unwrap();
+    target.import_all(host.export().all_chunks(import_id), 2_000);
+    assert_eq!(target.version(), ClusterVersion::THIRD);
 }

@@ -9,7 +9,7 @@ use crate::Limits;
 /// More elements than a command could work on before cluster version 4.
 const LARGE_COUNT: usize = 510_000;
 
-impl Host {
+impl TestHost {
     /// Prepares `requests` in a range with only the slot of `o`, and commits under `limits`. Returns the answer to `RUN`.
     fn commit_in_slot_range(&mut self, requests: &[&str], limits: Limits) -> String {
         let transaction = Transaction { since: 0, ..transaction(1) };
@@ -28,9 +28,9 @@ impl Host {
 fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
     let (old, new) = (ClusterVersion::FOURTH, ClusterVersion::NEWEST);
     for (version, is_local, left) in [(old, false, LARGE_COUNT), (new, false, 0), (new, true, 0)] {
-        let mut host = Host::at_version(version);
-        host.remote("SET o stays");
-        host.remote("MOVE o 1");
+        let mut host = TestHost::at_version(version);
+        host.send_remote("SET o stays");
+        host.send_remote("MOVE o 1");
         for first in (0..LARGE_COUNT).step_by(LARGE_COUNT / 5) {
             let pairs =
                 (first..first + LARGE_COUNT / 5).flat_map(|it| [format!("{{o}}{it}"), "1".into()]);
@@ -55,18 +55,18 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
 
 #[test]
 fn large_committed_write_matches_its_prepared_reply() {
-    let mut host = Host::new();
-    host.remote("RPUSH o a b");
+    let mut host = TestHost::new();
+    host.send_remote("RPUSH o a b");
     let sort = format!("SORT o BY nosort{} STORE {{o}}copy", " GET #".repeat(LARGE_COUNT / 2));
     assert_eq!(host.commit_in_slot_range(&[&sort, "DEL o"], Limits::STANDARD), "+OK");
-    assert_eq!(host.remote("LLEN {o}copy"), format!(":{LARGE_COUNT}"));
+    assert_eq!(host.send_remote("LLEN {o}copy"), format!(":{LARGE_COUNT}"));
 }
 
 #[test]
 fn serving_waiters_does_not_undo_a_commit() {
-    let mut host = Host::new();
-    host.remote("BLOCK START 1 BLPOP o 0");
+    let mut host = TestHost::new();
+    host.send_remote("BLOCK START 1 BLPOP o 0");
     let limits = Limits { work_max: 10, ..Limits::STANDARD };
     assert_eq!(host.commit_in_slot_range(&["RPUSH o a b"], limits), "+OK");
-    assert_eq!(host.remote("BLOCK RENEW 1 BLPOP o 0"), "*2 $1 o $1 a");
+    assert_eq!(host.send_remote("BLOCK RENEW 1 BLPOP o 0"), "*2 $1 o $1 a");
 }

@@ -10,8 +10,8 @@ const BLOCKING_READ: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS {t}s >";
 const XINFO_FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
 
 /// Returns a test host with a stream of the IDs 1 to `count`, and a consumer group `g` that has read nothing.
-fn host_with_stream(count: u32) -> Host {
-    let mut host = Host::new();
+fn host_with_stream(count: u32) -> TestHost {
+    let mut host = TestHost::new();
     host.send("XGROUP CREATE {t}s g 0 MKSTREAM");
     for id in 1..=count {
         host.send(&format!("XADD {{t}}s {id} f v"));
@@ -20,7 +20,7 @@ fn host_with_stream(count: u32) -> Host {
 }
 
 /// Creates a stream whose group has acknowledged, deleted, trimmed and ordinary pending entries.
-fn host_with_pending_entries() -> Host {
+fn host_with_pending_entries() -> TestHost {
     let mut host = host_with_stream(300);
     for round in 0..40 {
         host.now_ms += 1;
@@ -36,7 +36,7 @@ fn host_with_pending_entries() -> Host {
     host
 }
 
-fn take_served(host: &mut Host) -> Vec<String> {
+fn take_served(host: &mut TestHost) -> Vec<String> {
     host.machine.take_wakeups().iter().map(|it| reply_text(&it.1)).collect()
 }
 
@@ -106,7 +106,7 @@ fn snapshots_payloads_and_copies_have_all_of_the_groups() {
     let mut host = host_with_pending_entries();
     for release in ["XLEN {t}s", "XNACK {t}s g FAIL IDS 2 30 20"] {
         host.send(release);
-        let (all, mut other) = (host.send(XINFO_FULL), Host::new());
+        let (all, mut other) = (host.send(XINFO_FULL), TestHost::new());
         assert_eq!(host.clone_via_snapshot().send(XINFO_FULL), all);
         assert_eq!(other.call(&[&b"RESTORE"[..], b"{t}s", b"0", &host.dump("{t}s")]), "+OK");
         assert_eq!((other.send(XINFO_FULL), other.dump("{t}s")), (all.clone(), host.dump("{t}s")));
@@ -169,7 +169,7 @@ fn group_and_consumer_changes_emit_events_but_deliveries_do_not() {
 
 #[test]
 fn version_4_rejects_consumer_group_commands() {
-    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    let mut host = TestHost::at_version(ClusterVersion::FOURTH);
     host.assert_replies(
         "XADD {t}s 1 f v => $3 1-0
          XGROUP DESTROY {t}s g => -ERR unknown command 'XGROUP', with args beginning with: 'DESTROY' '{t}s' 'g'
@@ -182,13 +182,13 @@ fn version_4_rejects_consumer_group_commands() {
     let reply =
         host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &host_with_pending_entries().dump("{t}s")]);
     assert_eq!(reply, "-ERR the type stream with consumer groups is not supported");
-    let (piece, mut newest) = (host_with_pending_entries().backup_chunk(), Host::new());
-    assert!(host.load_chunk(&piece).starts_with("-ERR bad piece: it has format 6"));
-    newest.load_chunk(&piece);
+    let (chunk, mut newest) = (host_with_pending_entries().backup_chunk(), TestHost::new());
+    assert!(host.load_chunk(&chunk).starts_with("-ERR bad piece: it has format 6"));
+    newest.load_chunk(&chunk);
     assert_eq!(newest.send(XINFO_FULL), host_with_pending_entries().send(XINFO_FULL));
-    let mut fifth = Host::at_version(ClusterVersion::FIFTH);
+    let mut fifth = TestHost::at_version(ClusterVersion::FIFTH);
     fifth.assert_replies("XGROUP CREATE {t}s g 0 MKSTREAM => +OK");
-    let piece = fifth.backup_chunk();
-    let reply = host.load_chunk(&piece);
+    let chunk = fifth.backup_chunk();
+    let reply = host.load_chunk(&chunk);
     assert!(reply.starts_with("-ERR bad piece: it has format 5"), "{reply}");
 }

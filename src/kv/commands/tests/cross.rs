@@ -17,7 +17,7 @@ pub(super) fn other() -> Slot {
     Slot::of_key(b"o")
 }
 
-impl Host {
+impl TestHost {
     pub(super) fn step(&mut self, slot: Slot, call: &[u8]) -> Vec<u8> {
         let answer = self.apply(Operation::Call { slot, call });
         self.check_invariants();
@@ -25,11 +25,11 @@ impl Host {
     }
 
     /// Runs a command in the slot of the key `o`.
-    pub(super) fn remote(&mut self, words: &str) -> String {
+    pub(super) fn send_remote(&mut self, words: &str) -> String {
         reply_text(&self.step(other(), &encode(words)))
     }
 
-    fn stamp(&self, words: &str) -> Vec<u8> {
+    fn version_stamp(&self, words: &str) -> Vec<u8> {
         let call = [Step::Stamp.head(), encode(words)].concat();
         self.machine.call(other(), &call).expect("served").1
     }
@@ -42,14 +42,14 @@ impl Coordinator {
         Self { transaction, call, prepared_replies: BTreeMap::new() }
     }
 
-    fn send_try_commit(&self, host: &mut Host) -> Vec<u8> {
+    fn send_try_commit(&self, host: &mut TestHost) -> Vec<u8> {
         let mut call = Step::Try.of(&self.transaction);
         push_argument(&mut call, &call_of(self.prepared_replies.values()));
         host.step(slot(), &[call, self.call.clone()].concat())
     }
 
     /// Prepares the requests that the primary slot asks for. Returns the last participant's answer.
-    fn prepare(&mut self, host: &mut Host) -> Vec<u8> {
+    fn prepare(&mut self, host: &mut TestHost) -> Vec<u8> {
         let (bytes, mut last) = (self.send_try_commit(host), Vec::new());
         let Some(Told::Needs(fence, needs)) = Told::read(&bytes) else { panic!("{bytes:?}") };
         self.transaction.fence = fence;
@@ -63,13 +63,13 @@ impl Coordinator {
         last
     }
 
-    fn commit(&self, host: &mut Host) -> String {
+    fn commit(&self, host: &mut TestHost) -> String {
         let bytes = self.send_try_commit(host);
         let Some(Told::Committed(_, reply)) = Told::read(&bytes) else { panic!("{bytes:?}") };
         reply_text(reply)
     }
 
-    fn send(&self, host: &mut Host, step: Step, slot: Slot) -> Vec<u8> {
+    fn send(&self, host: &mut TestHost, step: Step, slot: Slot) -> Vec<u8> {
         host.step(slot, &step.of(&self.transaction))
     }
 }
@@ -77,7 +77,7 @@ impl Coordinator {
 #[test]
 fn prepared_key_stays_locked_until_commit_across_snapshots() {
     let (mut host, mut leader) =
-        (Host::new(), Coordinator::new(5, &["DECR {t}a", "INCR o", "INCR o"]));
+        (TestHost::new(), Coordinator::new(5, &["DECR {t}a", "INCR o", "INCR o"]));
     leader.prepare(&mut host);
     let mut host = host.clone_via_snapshot();
     assert_eq!(host.send("GET {t}a"), "_", "the home is free, and nothing has happened there");
@@ -100,13 +100,13 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
         leader.send(&mut host, step, other());
     }
     leader.send(&mut host, Step::Forget, slot());
-    assert_eq!([host.remote("GET o"), host.send("MGET {t}a {t}b")], ["$1 2", "*2 $2 -1 _"]);
+    assert_eq!([host.send_remote("GET o"), host.send("MGET {t}a {t}b")], ["$1 2", "*2 $2 -1 _"]);
     assert_eq!((host.machine.open_txns().count(), host.machine.key_count()), (0, 2));
 }
 
 #[test]
 fn a_transaction_that_was_aborted_never_commits() {
-    let (mut host, mut leader) = (Host::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
+    let (mut host, mut leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     leader.prepare(&mut host);
     assert_eq!(leader.send(&mut host, Step::Resolve, slot()), Told::Aborted.to_bytes());
     leader.send(&mut host, Step::Drop, other());
@@ -125,19 +125,19 @@ fn a_transaction_that_was_aborted_never_commits() {
 
 #[test]
 fn abandoned_primary_lock_expires_despite_repeated_resolves() {
-    let (mut host, leader) = (Host::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
+    let (mut host, leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     let head = Step::TryHolding.of(&leader.transaction);
     host.step(slot(), &[head, call_of([""]), leader.call.clone()].concat());
-    for told in [Told::Alive, Told::Aborted] {
+    for expected in [Told::Alive, Told::Aborted] {
         host.now_ms += 60;
-        assert_eq!(leader.send(&mut host, Step::Resolve, slot()), told.to_bytes());
+        assert_eq!(leader.send(&mut host, Step::Resolve, slot()), expected.to_bytes());
     }
     assert_eq!(host.send("GET {t}a"), "_");
 }
 
 #[test]
 fn each_of_two_transactions_learns_which_is_older() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     Coordinator::new(5, &["INCR o"]).prepare(&mut host);
     for (since, is_older) in [(4, false), (6, true)] {
         let mut leader = Coordinator::new(since, &["INCR o"]);
@@ -149,10 +149,10 @@ fn each_of_two_transactions_learns_which_is_older() {
 
 #[test]
 fn late_commit_matches_the_prepared_replies() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let members: Vec<_> = (100..200).map(|member| member.to_string()).collect();
-    host.remote(&format!("SADD o {}", members.join(" ")));
-    host.remote("SET {o}brief 7 PX 50");
+    host.send_remote(&format!("SADD o {}", members.join(" ")));
+    host.send_remote("SET {o}brief 7 PX 50");
     let mut leader =
         Coordinator::new(5, &["SRANDMEMBER o", "SPOP o 3", "INCR {o}brief", "PERSIST {o}brief"]);
     leader.prepare(&mut host);
@@ -161,36 +161,36 @@ fn late_commit_matches_the_prepared_replies() {
     leader.send(&mut host, Step::Run, other());
     let popped: Vec<_> =
         reply.split(' ').filter(|word| members.iter().any(|it| it == word)).skip(1).collect();
-    let found = host.remote(&format!("SMISMEMBER o {}", popped.join(" ")));
+    let found = host.send_remote(&format!("SMISMEMBER o {}", popped.join(" ")));
     assert_eq!(found, "*3 :0 :0 :0", "{reply}");
-    assert_eq!([host.remote("SCARD o"), host.remote("GET {o}brief")], [":97", "$1 8"]);
+    assert_eq!([host.send_remote("SCARD o"), host.send_remote("GET {o}brief")], [":97", "$1 8"]);
 }
 
 #[test]
 fn prepare_reserves_the_memory_needed_to_commit() {
-    let (mut host, mut leader) = (Host::new(), Coordinator::new(5, &["SETRANGE o 3000000 x"]));
+    let (mut host, mut leader) = (TestHost::new(), Coordinator::new(5, &["SETRANGE o 3000000 x"]));
     leader.prepare(&mut host);
     leader.commit(&mut host);
-    let held = host.machine.bytes();
-    assert!(held > 3_000_000);
+    let bytes_before = host.machine.bytes();
+    assert!(bytes_before > 3_000_000);
     host.begin_limited_entry(|_| 1);
     let run = Operation::Call { slot: other(), call: &Step::Run.of(&leader.transaction) };
     assert_eq!(host.apply_in_entry(None, run).status, Status::Ok);
-    assert!(host.machine.bytes() <= held);
-    assert_eq!(host.remote("STRLEN o"), ":3000001");
+    assert!(host.machine.bytes() <= bytes_before);
+    assert_eq!(host.send_remote("STRLEN o"), ":3000001");
 }
 
 #[test]
 fn a_backup_has_all_of_a_transaction_or_nothing() {
-    let backed_up = |host: &Host| {
+    let backed_up = |host: &TestHost| {
         host.backup_contents([slot(), other()], &mut CommitDecisions::default())
             .map(|it| it.digest())
     };
     let (mut host, mut leader) =
-        (Host::new(), Coordinator::new(5, &["SET {t}a 1 PX 900", "RPUSH o b", "DEL {o}x"]));
-    host.remote("RPUSH o a");
-    host.remote("SET {o}x 1");
-    host.remote("SET {o}y 1 PX 500");
+        (TestHost::new(), Coordinator::new(5, &["SET {t}a 1 PX 900", "RPUSH o b", "DEL {o}x"]));
+    host.send_remote("RPUSH o a");
+    host.send_remote("SET {o}x 1");
+    host.send_remote("SET {o}y 1 PX 500");
     let before = backed_up(&host);
     leader.prepare(&mut host);
     assert_eq!(backed_up(&host), before);
@@ -203,18 +203,18 @@ fn a_backup_has_all_of_a_transaction_or_nothing() {
 
 #[test]
 fn stamp_changes_when_a_key_is_created_and_deleted() {
-    let mut host = Host::new();
-    let absent = host.stamp("MGET o");
-    host.remote("SET {o}beside 1");
-    assert_eq!(host.stamp("MGET o"), absent);
-    host.remote("SET o 1");
-    let present = host.stamp("MGET o");
-    host.remote("SET o 1");
-    assert!(absent != present && host.stamp("MGET o") != present);
-    host.remote("DEL o");
-    assert_ne!(host.stamp("MGET o"), absent);
+    let mut host = TestHost::new();
+    let absent = host.version_stamp("MGET o");
+    host.send_remote("SET {o}beside 1");
+    assert_eq!(host.version_stamp("MGET o"), absent);
+    host.send_remote("SET o 1");
+    let present = host.version_stamp("MGET o");
+    host.send_remote("SET o 1");
+    assert!(absent != present && host.version_stamp("MGET o") != present);
+    host.send_remote("DEL o");
+    assert_ne!(host.version_stamp("MGET o"), absent);
     assert_ne!(
-        host.clone_via_snapshot().stamp("MGET o"),
+        host.clone_via_snapshot().version_stamp("MGET o"),
         absent,
         "a new replica knows of no removal"
     );
@@ -222,7 +222,7 @@ fn stamp_changes_when_a_key_is_created_and_deleted() {
 
 #[test]
 fn abort_is_final_even_if_the_gateway_cached_a_higher_fence() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let [mut early, mut other] = [1, 2].map(|since| Coordinator::new(since, &["SET {t}a 1"]));
     (early.transaction.fence, other.transaction.fence) = (1, 0);
     for leader in [&early, &other] {
@@ -238,7 +238,8 @@ fn blocking_command_is_resent_if_its_second_slot_is_locked() {
         .into_iter()
         .flat_map(|version| commands.map(|command| (version, command)))
     {
-        let (mut host, mut leader) = (Host::at_version(version), Coordinator::new(5, &["DEL o"]));
+        let (mut host, mut leader) =
+            (TestHost::at_version(version), Coordinator::new(5, &["DEL o"]));
         assert!(host.send(&format!("BLOCK START old ACROSS {command}")).starts_with("+WAITING"));
         leader.prepare(&mut host);
         host.now_ms += 2_000;
@@ -253,45 +254,45 @@ fn blocking_command_is_resent_if_its_second_slot_is_locked() {
     }
 }
 
-/// Runs a command as a full transaction, with the primary slot on `home` and all other slots on `away`.
-fn run_across_groups(home: &mut Host, away: &mut Host, command: &str) -> String {
+/// Runs a command as a full transaction, with the primary slot on `primary` and all other slots on `remote`.
+fn run_across_groups(primary: &mut TestHost, remote: &mut TestHost, command: &str) -> String {
     let mut leader = Coordinator::new(5, &[command]);
     loop {
-        let bytes = leader.send_try_commit(home);
+        let bytes = leader.send_try_commit(primary);
         match Told::read(&bytes) {
             Some(Told::Needs(fence, needs)) => {
                 leader.transaction.fence = fence;
                 let hold = [Step::Hold.of(&leader.transaction), call_of([needs[0].1])].concat();
-                leader.prepared_replies.insert(other(), away.step(other(), &hold)[1..].to_vec());
+                leader.prepared_replies.insert(other(), remote.step(other(), &hold)[1..].to_vec());
             }
             Some(Told::Committed(_, reply)) => {
-                leader.send(away, Step::Run, other());
+                leader.send(remote, Step::Run, other());
                 return reply_text(reply);
             }
-            told => panic!("{told:?}"),
+            answer => panic!("{answer:?}"),
         }
     }
 }
 
 #[test]
 fn a_key_keeps_its_lifetime_between_groups_whose_clocks_differ() {
-    for ahead in [-120_000, -5_000, 5_000, 120_000] {
-        let (mut home, mut away) = (Host::new(), Host::new());
-        (home.now_ms, away.now_ms) = (200_000, 200_000_u64.saturating_add_signed(ahead));
-        home.assert_replies("SADD {t}a m => :1 \n EXPIRE {t}a 60 => :1");
-        assert_eq!(run_across_groups(&mut home, &mut away, "RENAME {t}a o"), "*1 +OK");
-        assert_eq!(away.remote("PTTL o"), ":60000", "{ahead}");
-        assert_eq!(run_across_groups(&mut home, &mut away, "SUNION {t}a o"), "*1 ~1 $1 m");
-        assert_eq!(run_across_groups(&mut home, &mut away, "COPY o {t}b"), "*1 :1");
-        assert_eq!(home.send("PTTL {t}b"), ":60000", "{ahead}");
+    for skew_ms in [-120_000, -5_000, 5_000, 120_000] {
+        let (mut primary, mut remote) = (TestHost::new(), TestHost::new());
+        (primary.now_ms, remote.now_ms) = (200_000, 200_000_u64.saturating_add_signed(skew_ms));
+        primary.assert_replies("SADD {t}a m => :1 \n EXPIRE {t}a 60 => :1");
+        assert_eq!(run_across_groups(&mut primary, &mut remote, "RENAME {t}a o"), "*1 +OK");
+        assert_eq!(remote.send_remote("PTTL o"), ":60000", "{skew_ms}");
+        assert_eq!(run_across_groups(&mut primary, &mut remote, "SUNION {t}a o"), "*1 ~1 $1 m");
+        assert_eq!(run_across_groups(&mut primary, &mut remote, "COPY o {t}b"), "*1 :1");
+        assert_eq!(primary.send("PTTL {t}b"), ":60000", "{skew_ms}");
     }
 }
 
 #[test]
 fn moved_key_keeps_its_expiry_time_if_the_clocks_agree() {
-    let (mut home, mut away) = (Host::new(), Host::new());
-    away.now_ms += 20;
-    home.send("SET {t}a 1 PXAT 77777");
-    run_across_groups(&mut home, &mut away, "RENAME {t}a o");
-    assert_eq!(away.remote("PEXPIRETIME o"), ":77777");
+    let (mut primary, mut remote) = (TestHost::new(), TestHost::new());
+    remote.now_ms += 20;
+    primary.send("SET {t}a 1 PXAT 77777");
+    run_across_groups(&mut primary, &mut remote, "RENAME {t}a o");
+    assert_eq!(remote.send_remote("PEXPIRETIME o"), ":77777");
 }

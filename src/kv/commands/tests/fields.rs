@@ -6,8 +6,8 @@ use sunstar_store::effects::Event;
 use super::*;
 
 /// Creates a hash with `count` fields that expire at 2,000 ms, plus `late` (3,000 ms) and `lasting` (no TTL).
-fn host_with_expiring_fields(count: usize) -> Host {
-    let mut host = Host::new();
+fn host_with_expiring_fields(count: usize) -> TestHost {
+    let mut host = TestHost::new();
     let pairs: String = (0..count).flat_map(|field| [format!(" {field}"), " v".into()]).collect();
     host.assert_replies(&format!(
         "HSETEX {{t}}h PXAT 2000 FIELDS {count}{pairs} => :1
@@ -19,7 +19,7 @@ fn host_with_expiring_fields(count: usize) -> Host {
 
 #[test]
 fn a_field_keeps_its_deadline_until_it_is_set_anew() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_replies(
         "HSET {t}h a 1 b 2 c 3 => :3
          HPEXPIRE {t}h 1500 FIELDS 3 a b none => *3 :1 :1 :-2
@@ -66,7 +66,7 @@ fn bad_arguments_change_nothing() {
 #[test]
 fn expired_fields_vanish_at_once_and_are_freed_incrementally() {
     let mut host = host_with_expiring_fields(60_000);
-    let (full, sign) = (host.machine.bytes(), host.send("VERSION {t}h"));
+    let (full, token) = (host.machine.bytes(), host.send("VERSION {t}h"));
     host.now_ms = 2_000;
     host.assert_replies(
         "HLEN {t}h => :2
@@ -82,15 +82,15 @@ fn expired_fields_vanish_at_once_and_are_freed_incrementally() {
          HLEN {t}g => :4
          DEL {t}g => :1",
     );
-    assert_ne!(host.send("VERSION {t}h"), sign);
+    assert_ne!(host.send("VERSION {t}h"), token);
     assert!(host.machine.bytes() > full / 3, "an entry frees only some");
-    let mut twin = host.clone_via_snapshot();
-    for host in [&mut host, &mut twin] {
+    let mut replica = host.clone_via_snapshot();
+    for host in [&mut host, &mut replica] {
         while host.machine.next_expiry() == Some(2_000) {
             assert_eq!(host.send("HLEN {t}h"), ":4");
         }
     }
-    assert_eq!(host.machine.state_hash(), twin.machine.state_hash());
+    assert_eq!(host.machine.state_hash(), replica.machine.state_hash());
     assert!(host.machine.bytes() < 2_000);
 }
 
@@ -98,9 +98,10 @@ fn expired_fields_vanish_at_once_and_are_freed_incrementally() {
 fn watch_detects_an_expired_field_that_is_not_yet_removed() {
     let mut host = host_with_expiring_fields(20_000);
     host.assert_replies("HSETEX {t}w PXAT 2001 FIELDS 1 a 1 => :1\nHSET {t}w b 2 => :1");
-    let told = host.send("VERSION {t}w");
-    let exec =
-        |host: &mut Host| host.send(&format!("EXEC 1 {{t}}w {}", &told[6..]).replace("  ", " "));
+    let token = host.send("VERSION {t}w");
+    let exec = |host: &mut TestHost| {
+        host.send(&format!("EXEC 1 {{t}}w {}", &token[6..]).replace("  ", " "))
+    };
     assert_eq!(exec(&mut host), "*0");
     host.now_ms = 2_001;
     assert_ne!(exec(&mut host), "*0");
@@ -138,13 +139,13 @@ fn a_read_waits_for_the_log_only_if_it_meets_a_due_field() {
 
 #[test]
 fn dump_stores_field_deadlines_as_wall_clock_times() {
-    let (mut source, mut target) = (host_with_expiring_fields(3), Host::new());
+    let (mut source, mut target) = (host_with_expiring_fields(3), TestHost::new());
     source.machine.set_wall_clock_offset(7_000_000);
     target.machine.set_wall_clock_offset(8_500_000);
     let restore = [&b"RESTORE"[..], b"{t}h", b"0", &source.dump("{t}h")];
     assert_eq!(target.call(&restore), "+OK");
     target.assert_replies("HPEXPIRETIME {t}h FIELDS 3 0 late lasting => *3 :-2 :10000 :-1");
-    let refusal = Host::at_version(ClusterVersion::FOURTH).call(&restore);
+    let refusal = TestHost::at_version(ClusterVersion::FOURTH).call(&restore);
     assert_eq!(refusal, "-ERR the type hash with expiring fields is not supported");
 }
 

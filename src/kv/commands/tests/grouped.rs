@@ -1,6 +1,6 @@
 //! Tests transaction steps that cover several slots of a group, on one state machine. The slot of `o` stores the record.
 
-use sunstar_txn::dating::{StepParams, Times};
+use sunstar_txn::dating::{StepParams, StepTimes};
 use sunstar_txn::traces::{self, Trace};
 use sunstar_txn::{Answer as Told, Keepers, Step};
 
@@ -16,25 +16,25 @@ fn key_script(source: &str) -> Vec<u8> {
     call_of([call_of(["RUN", "", "", "", source, "1", "o"])])
 }
 
-impl Host {
+impl TestHost {
     /// Prepares `requests` for the whole group. Returns their replies, or `None` if the group requires per-slot steps.
-    fn prepare_group(&mut self, keeper: &str, requests: &[u8]) -> Option<Vec<u8>> {
+    fn prepare_group(&mut self, record_slot: &str, requests: &[u8]) -> Option<Vec<u8>> {
         let head = Step::Hold.grouped(&transaction(5), &StepParams::default());
-        match Told::read(&self.step(slot_of(keeper), &[head, call_of([requests])].concat())) {
+        match Told::read(&self.step(slot_of(record_slot), &[head, call_of([requests])].concat())) {
             Some(Told::Receipt(receipt)) => Some(receipt.to_vec()),
             Some(Told::Foreign) => None,
-            told => panic!("{told:?}"),
+            answer => panic!("{answer:?}"),
         }
     }
 
     /// Commits a transaction whose keys `o`, `p` and `q` count as another group than `{t}` and `u`.
     fn commit_grouped(&mut self, receipt: &[u8], commands: &[&str]) -> (Vec<Slot>, String) {
-        let mut keepers = Keepers::new(slot(), 1);
+        let mut delegates = Keepers::new(slot(), 1);
         for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
-            keepers.add(slot_of(key), group);
+            delegates.add(slot_of(key), group);
         }
         let head = Step::TryHolding.grouped(&transaction(5), &StepParams::default());
-        let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
+        let rest = call_of([&call_of([receipt])[..], &delegates.to_bytes(), b"EXEC", b"0"]);
         let answer = self.step(slot(), &[head, rest, encode_all(commands)].concat());
         let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
         (slots, reply_text(reply))
@@ -55,12 +55,12 @@ impl Host {
         slots: [Slot; N],
         decisions: &mut CommitDecisions,
     ) -> [SlotContent; N] {
-        let (image, mut contents) = (self.machine.backup_view(), slots.map(SlotContent::new));
+        let (view, mut contents) = (self.machine.backup_view(), slots.map(SlotContent::new));
         for content in &mut contents {
-            let mut pieces = image.slot_chunks(content.slot(), None);
-            while let Some(piece) = pieces.next_piece(100) {
-                decisions.scan_chunk(&piece);
-                content.apply(&piece).expect("as it was made");
+            let mut chunks = view.slot_chunks(content.slot(), None);
+            while let Some(chunk) = chunks.next_piece(100) {
+                decisions.scan_chunk(&chunk);
+                content.apply(&chunk).expect("as it was made");
             }
         }
         for content in &mut contents {
@@ -76,7 +76,7 @@ impl Host {
 
 #[test]
 fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let receipt = host.prepare_group("o", &encode_all(&["INCR o", "INCR p", "INCR p"])).unwrap();
     let (slots, reply) = host.commit_grouped(&receipt, &["INCR o", "INCR u", "INCR p", "INCR p"]);
     assert_eq!(reply, "*4 :1 :1 :1 :2");
@@ -95,7 +95,7 @@ fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
 
 #[test]
 fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])).unwrap();
     for key in ["o", "p"] {
         assert!(host.machine.freeze_slot(slot_of(key)).is_err(), "{key}");
@@ -113,7 +113,7 @@ fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
 
 #[test]
 fn two_prepare_records_in_one_group_cannot_share_a_slot() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.prepare_group("p", &encode_all(&["INCR p"])).unwrap();
     assert_eq!(host.prepare_group("o", &key_script("return redis.call('incr', 'p')")), None);
     assert!(host.prepare_group("o", &key_script("return redis.call('incr', 'q')")).is_some());
@@ -121,7 +121,7 @@ fn two_prepare_records_in_one_group_cannot_share_a_slot() {
 
 #[test]
 fn committed_script_writes_match_the_prepared_reply() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
     let source = "redis.call('select', 0) redis.pcall('incr', 'p') redis.call('srandmember', 'p') \
         local taken = redis.call('spop', 'p', 3) redis.call('set', 'o', table.concat(taken, '_'), 'px', 500)";
@@ -135,7 +135,7 @@ fn committed_script_writes_match_the_prepared_reply() {
 
 #[test]
 fn script_that_cannot_be_prepared_as_writes_has_no_effect() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.machine.freeze_slot(slot_of("q")).unwrap();
     for call in [
         "'get', 'q'",
@@ -154,7 +154,7 @@ fn script_that_cannot_be_prepared_as_writes_has_no_effect() {
 
 #[test]
 fn a_group_of_version_5_refuses_grouped_steps() {
-    let mut host = Host::at_version(ClusterVersion::FIFTH);
+    let mut host = TestHost::at_version(ClusterVersion::FIFTH);
     let head = Step::Hold.grouped(&transaction(5), &StepParams::default());
     let answer = host.step(other(), &[head, call_of([encode_all(&["INCR o"])])].concat());
     assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", reply_text(&answer));
@@ -166,10 +166,10 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
     // All backups share one `CommitDecisions`, as consecutive full backup rounds do.
     let mut decisions = CommitDecisions::default();
     let mut backed_up =
-        |host: &Host| host.backup_contents(slots, &mut decisions).map(|it| it.digest());
+        |host: &TestHost| host.backup_contents(slots, &mut decisions).map(|it| it.digest());
     // The write to `q` covers two edge cases: an empty slot, and a prepare record large enough to be a long string.
     let commands = ["INCR o", "SPOP p", "PEXPIRE p 900", "SETRANGE q 3000000 x", "INCR u"];
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9");
     let before = backed_up(&host);
     let receipt = host.prepare_group("o", &encode_all(&commands[..4])).unwrap();
@@ -184,7 +184,7 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
 
 #[test]
 fn traces_list_the_prepared_writes_of_each_slot() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.prepare_group("o", &encode_all(&["INCR p", "INCR o", "DEL p"])).unwrap();
     let bytes =
         traces::encode(crate::commands::cross::traces::collect_txn_traces(host.machine.tables()));
@@ -198,7 +198,7 @@ fn traces_list_the_prepared_writes_of_each_slot() {
 
 #[test]
 fn recovered_slot_copy_commits_only_its_own_writes() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])).unwrap();
     let export = host.machine.export(other()).unwrap();
     host.send_step(Step::Run, "o");
@@ -213,7 +213,7 @@ fn recovered_slot_copy_commits_only_its_own_writes() {
 
 #[test]
 fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
-    let mut host = Host::at_version(ClusterVersion::SIXTH);
+    let mut host = TestHost::at_version(ClusterVersion::SIXTH);
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
     let source = "redis.call('set', 'o', table.concat(redis.call('spop', 'p', 3), '_'))";
     host.prepare_group("o", &key_script(source)).unwrap();
@@ -225,21 +225,24 @@ fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
 
 #[test]
 fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
-    let lapses = |version, read| {
-        let mut host = Host::at_version(version);
-        let terms = StepParams { date: host.now_ms, ..StepParams::default() };
+    let is_invalid = |version, read| {
+        let mut host = TestHost::at_version(version);
+        let params = StepParams { timestamp: host.now_ms, ..StepParams::default() };
         host.now_ms += 5;
         for words in ["HSET o f v", "HPEXPIRE o 9000 FIELDS 1 f", "PEXPIRE o 9000"] {
             host.run_in_key_slot(words);
         }
-        let step = [Step::Hold.grouped(&transaction(5), &terms), call_of([encode_all(&[read])])];
-        Times::from_answer(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
+        let step = [Step::Hold.grouped(&transaction(5), &params), call_of([encode_all(&[read])])];
+        StepTimes::from_answer(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
     };
     for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
-        assert!(lapses(ClusterVersion::NEWEST, read), "{read}");
-        assert!(!lapses(ClusterVersion::SIXTH, read), "{read}");
+        assert!(is_invalid(ClusterVersion::NEWEST, read), "{read}");
+        assert!(!is_invalid(ClusterVersion::SIXTH, read), "{read}");
     }
     for read in ["TTL o", "PEXPIRETIME o", "PTTL p"] {
-        assert!(!lapses(ClusterVersion::NEWEST, read), "{read} has the same reply at both dates");
+        assert!(
+            !is_invalid(ClusterVersion::NEWEST, read),
+            "{read} has the same reply at both dates"
+        );
     }
 }

@@ -23,7 +23,7 @@ fn test_transaction(since: u64) -> Transaction {
 }
 
 /// Lock helpers, which send all their calls to the slot of the key `o`.
-impl Host {
+impl TestHost {
     /// Prepares one command. On a conflict, the error says whether the transaction must yield to an older one.
     fn prepare(&mut self, since: u64, words: &str) -> Result<(), bool> {
         let requests = call_of([call_of([encode(words)])]);
@@ -31,7 +31,7 @@ impl Host {
         match Told::read(&self.step(other(), &call)) {
             Some(Told::Receipt(_)) => Ok(()),
             Some(Told::Busy(must_yield)) => Err(must_yield),
-            told => panic!("{told:?}"),
+            answer => panic!("{answer:?}"),
         }
     }
 
@@ -56,7 +56,7 @@ impl Host {
 
 #[test]
 fn lock_covers_only_its_keys_even_absent_ones_across_snapshots() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert!(host.prepare(2, "SET {o}a 1").is_ok() && host.try_lock(9, &["{o}b", "c"]));
     let mut host = host.clone_via_snapshot();
     let served = ["{o}a", "{o}b", "c", "{o}d", "{c}d"].map(|key| host.is_served(key));
@@ -68,38 +68,38 @@ fn lock_covers_only_its_keys_even_absent_ones_across_snapshots() {
     for since in [3, 2] {
         host.run_prepared(since);
     }
-    assert_eq!([host.remote("INCR {o}a"), host.remote("INCR {o}d")], [":2", ":3"]);
+    assert_eq!([host.send_remote("INCR {o}a"), host.send_remote("INCR {o}d")], [":2", ":3"]);
 }
 
 #[test]
 fn readers_share_a_lock_until_expiry_and_other_keys_expire() {
-    let mut host = Host::new();
-    host.remote("SET {o}a 1 PX 100");
-    host.remote("SET {o}b 1 PX 200");
+    let mut host = TestHost::new();
+    host.send_remote("SET {o}a 1 PX 100");
+    host.send_remote("SET {o}b 1 PX 200");
     assert_eq!([1, 2].map(|since| host.prepare(since, "GET {o}a")), [Ok(()); 2]);
-    assert_eq!(host.remote("STRLEN {o}a"), ":1");
+    assert_eq!(host.send_remote("STRLEN {o}a"), ":1");
     assert_eq!(host.prepare(3, "DEL {o}a"), Err(true));
     host.now_ms += 300;
-    host.remote("DEL {o}c");
+    host.send_remote("DEL {o}c");
     assert_eq!((host.machine.key_count(), host.machine.next_expiry()), (1, None));
     assert!(host.machine.get(b"{o}a").is_err(), "the transactions have seen it");
 }
 
 #[test]
 fn release_wakes_a_queued_command_before_any_new_lock() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.prepare(5, "INCR {o}a").unwrap();
     let token = WaitNotice::read(&host.queue_for_lock("DEL {o}a {o}b")).expect("it waits").token;
     assert_eq!((host.prepare(1, "INCR {o}b"), host.try_lock(9, &["{o}b"])), (Err(true), false));
     assert_eq!((host.run_prepared(5), host.prepare(1, "INCR {o}a")), (vec![token], Err(true)));
-    assert_eq!(host.remote("DEL {o}a {o}b"), ":1");
+    assert_eq!(host.send_remote("DEL {o}a {o}b"), ":1");
     host.step(other(), &LockOp::LeaveQueue.encode(&[&[7; 8]]));
     assert_eq!(host.prepare(1, "INCR {o}a"), Ok(()));
 }
 
 #[test]
 fn command_queued_behind_a_long_lock_frees_its_other_keys() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.prepare(5, "INCR {o}a").unwrap();
     let overdue = [0, 1_000, 1_000].map(|pause| {
         host.now_ms += pause;
@@ -112,7 +112,7 @@ fn command_queued_behind_a_long_lock_frees_its_other_keys() {
 
 #[test]
 fn pipeline_lock_expires_only_when_unused() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert!(host.try_lock(1, &["a"]));
     for count in 1..=5 {
         host.now_ms += 1_500;
@@ -124,7 +124,7 @@ fn pipeline_lock_expires_only_when_unused() {
 
 #[test]
 fn overlapping_locks_do_not_starve_a_slot_migration() {
-    let (mut host, slot) = (Host::new(), Slot::of_key(b"a"));
+    let (mut host, slot) = (TestHost::new(), Slot::of_key(b"a"));
     assert!(host.try_lock(1, &["{a}1"]) && host.machine.freeze_slot(slot).is_err());
     host.try_lock(2, &["{a}2"]);
     host.step(other(), &Step::Release.of_claim(1));
@@ -134,13 +134,15 @@ fn overlapping_locks_do_not_starve_a_slot_migration() {
 
 #[test]
 fn unused_reservation_passes_to_the_next_watcher() {
-    let mut host = Host::new();
-    for (id, since) in [(b"1", [1; 8]), (b"2", [2; 8])] {
-        let answer =
-            host.step(other(), &LockOp::Watch.encode(&[id, &since, &[9; 8], b"BLPOP", b"o", b"0"]));
+    let mut host = TestHost::new();
+    for (id, start_time) in [(b"1", [1; 8]), (b"2", [2; 8])] {
+        let answer = host.step(
+            other(),
+            &LockOp::Watch.encode(&[id, &start_time, &[9; 8], b"BLPOP", b"o", b"0"]),
+        );
         assert!(answer.starts_with(WAITING_PREFIX));
     }
-    host.remote("RPUSH o x");
+    host.send_remote("RPUSH o x");
     let mut woken = Vec::new();
     for id in [b"1", b"2"] {
         woken.push(host.machine.take_wakeups());
@@ -148,23 +150,23 @@ fn unused_reservation_passes_to_the_next_watcher() {
         host.step(other(), &LockOp::Unwatch.encode(&[id]));
     }
     assert!(woken.iter().all(|it| it.len() == 1) && woken[0] != woken[1], "{woken:?}");
-    assert_eq!(host.remote("LLEN o"), ":1");
+    assert_eq!(host.send_remote("LLEN o"), ":1");
 }
 
 /// If each departing reader woke the others, the work per stream entry would be quadratic in the readers.
 #[test]
 fn a_reader_that_leaves_wakes_no_other_again() {
-    let (mut host, ids) = (Host::new(), [b"1", b"2", b"3"]);
+    let (mut host, ids) = (TestHost::new(), [b"1", b"2", b"3"]);
     for id in ids {
         let read: [&[u8]; 6] = [b"XREAD", b"BLOCK", b"0", b"STREAMS", b"o", b"0"];
         let words = [&[&id[..], &[1; 8], &[9; 8]], &read[..]].concat();
         assert!(host.step(other(), &LockOp::Watch.encode(&words)).starts_with(WAITING_PREFIX));
     }
-    host.remote("XADD o 1-1 f v");
+    host.send_remote("XADD o 1-1 f v");
     assert_eq!(host.machine.take_wakeups().len(), ids.len());
     for id in ids {
         host.step(other(), &LockOp::Unwatch.encode(&[id]));
         assert_eq!(host.machine.take_wakeups(), []);
     }
-    assert_eq!(host.remote("DEL o"), ":1");
+    assert_eq!(host.send_remote("DEL o"), ":1");
 }

@@ -6,7 +6,7 @@ use sunstar_rdb::payload;
 use super::*;
 use crate::{Limits, Progress, SlotState};
 
-impl Host {
+impl TestHost {
     /// Like [`Self::assert_replies`], but expands the words `A` and `B` to long strings, in commands and replies.
     fn assert_long_replies(&mut self, lines: &str) {
         let [a, b] = ["a", "b"].map(|letter| letter.repeat(VALUE_MAX + 1));
@@ -25,7 +25,7 @@ impl Host {
 
 #[test]
 fn long_elements_of_every_type_move_and_are_backed_up() {
-    let (mut source, (mut target, arrival)) = (Host::new(), Host::with_import_started());
+    let (mut source, (mut target, import_id)) = (TestHost::new(), TestHost::with_import_started());
     source.assert_long_replies(
         "RPUSH {t}l A x => :2
          LINSERT {t}l AFTER A y => :3
@@ -35,7 +35,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
          XADD {t}x 1-1 f A => $3 1-1",
     );
     let earlier = source.export();
-    assert!(target.import_round(earlier.all_chunks(arrival)) < 5 * VALUE_MAX + 10_000);
+    assert!(target.import_round(earlier.all_chunks(import_id)) < 5 * VALUE_MAX + 10_000);
     source.assert_long_replies(
         "LPUSH {t}l first => :4
          SREM {t}s A => :1
@@ -45,7 +45,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
          XADD {t}x 1-2 f v => $3 1-2",
     );
     let SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
-    let round = source.export().changes_since(&earlier, arrival, state.next);
+    let round = source.export().changes_since(&earlier, import_id, state.next);
     assert!(target.import_round(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
     target.machine.force_serve_slot(slot());
     for mut host in [source.clone_via_snapshot(), source.restored_from_backup(), target] {
@@ -61,16 +61,16 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
 
 #[test]
 fn snapshot_keeps_a_partly_imported_long_element() {
-    let (mut source, (mut target, arrival)) = (Host::new(), Host::with_import_started());
+    let (mut source, (mut target, import_id)) = (TestHost::new(), TestHost::with_import_started());
     source.assert_long_replies("RPUSH {t}l A => :1");
-    target.import_round(source.export().all_chunks(arrival));
+    target.import_round(source.export().all_chunks(import_id));
     target.machine.force_serve_slot(slot());
     target.assert_long_replies("LPOP {t}l => $1048577 A\nEXISTS {t}l => :0");
 }
 
 #[test]
 fn long_elements_are_put_back_when_a_call_is_undone() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_long_replies("HSET {t}h A 1 f B => :2");
     let (before, long) = (host.export().content_hash(), "a".repeat(VALUE_MAX + 1));
     let changes = [call_of(["HDEL", "{t}h", &long]), call_of(["HSET", "{t}h", "f", &long])];
@@ -83,7 +83,7 @@ fn long_elements_are_put_back_when_a_call_is_undone() {
 
 #[test]
 fn long_values_survive_dump_and_restore_from_version_4_on() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_long_replies("SET {t}s A => +OK\nRPUSH {t}l A => :1\nXADD {t}x 1-1 f A => $3 1-1");
     for key in ["{t}s", "{t}l", "{t}x"] {
         let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", key])).unwrap();
@@ -91,7 +91,7 @@ fn long_values_survive_dump_and_restore_from_version_4_on() {
         assert!(key != "{t}s" || dumped == payload::dump_string(&vec![b'a'; VALUE_MAX + 1]));
         let restore = call_of([&b"RESTORE"[..], b"{t}copy", b"0", dumped, b"REPLACE"]);
         let restore = call_op(&restore);
-        let mut old = Host::at_version(ClusterVersion::THIRD);
+        let mut old = TestHost::at_version(ClusterVersion::THIRD);
         assert_eq!(old.apply(restore).status, Status::ValueTooLarge);
         assert_eq!(host.apply(restore).status, Status::Ok);
         assert!(host.machine.call(slot(), &call_of(["DUMP", "{t}copy"])).unwrap().1 == reply);
@@ -100,7 +100,7 @@ fn long_values_survive_dump_and_restore_from_version_4_on() {
 
 #[test]
 fn long_result_is_rejected_without_enough_memory() {
-    let mut host = Host::with_limits(Limits { journal_max: 1 << 10, ..Limits::STANDARD });
+    let mut host = TestHost::with_limits(Limits { journal_max: 1 << 10, ..Limits::STANDARD });
     host.assert_long_replies("SETBIT {t}b 4294967295 1 => :0");
     let dumped = payload::dump_string(&vec![7; 40 << 20]);
     for call in [
@@ -115,7 +115,7 @@ fn long_result_is_rejected_without_enough_memory() {
 
 #[test]
 fn scanning_a_long_string_yields_between_time_slices() {
-    let mut host = Host::with_limits(Limits { slice_work: 10_000, ..Limits::STANDARD });
+    let mut host = TestHost::with_limits(Limits { slice_work: 10_000, ..Limits::STANDARD });
     host.send("SETBIT {t}b 16777215 1");
     for words in ["BITCOUNT {t}b", "BITPOS {t}b 1", "DUMP {t}b"] {
         host.machine.begin_time_slice();

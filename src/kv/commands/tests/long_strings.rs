@@ -9,13 +9,13 @@ use crate::{PieceSummary, SlotContent, SlotExport};
 
 const CHUNK_BYTES: usize = 100_000;
 
-impl Host {
+impl TestHost {
     /// Creates a host that has begun importing the test slot. Also returns the import's ID.
     pub(super) fn with_import_started() -> (Self, Index) {
         let mut host = Self::at_version(ClusterVersion::THIRD);
         host.machine.discard_slot(slot());
-        let arrival = host.machine.begin_import(slot()).unwrap();
-        (host, arrival)
+        let import_id = host.machine.begin_import(slot()).unwrap();
+        (host, import_id)
     }
 
     pub(super) fn export(&self) -> SlotExport {
@@ -25,13 +25,13 @@ impl Host {
     /// Imports one round of chunks, restarting from a snapshot after the first chunk. Returns the total bytes.
     pub(super) fn import_round(&mut self, mut round: crate::SlotPieces) -> usize {
         let mut bytes = 0;
-        while let Some(piece) = round.next_piece(CHUNK_BYTES) {
-            assert!(piece.len() < CHUNK_BYTES + LONG_KEY_MAX + (65 << 10), "{}", piece.len());
-            self.machine.import_chunk(&piece).unwrap();
+        while let Some(chunk) = round.next_piece(CHUNK_BYTES) {
+            assert!(chunk.len() < CHUNK_BYTES + LONG_KEY_MAX + (65 << 10), "{}", chunk.len());
+            self.machine.import_chunk(&chunk).unwrap();
             if bytes == 0 {
                 *self = self.clone_via_snapshot();
             }
-            bytes += piece.len();
+            bytes += chunk.len();
         }
         self.check_invariants();
         assert!(self.machine.has_complete_copy(slot()));
@@ -40,16 +40,16 @@ impl Host {
 
     pub(super) fn restored_from_backup(&self) -> Self {
         let (mut content, mut sum) = (SlotContent::new(slot()), 0_u64);
-        let mut pieces = self.machine.backup_view().slot_chunks(slot(), None);
-        while let Some(piece) = pieces.next_piece(CHUNK_BYTES) {
-            content.apply(&piece).unwrap();
-            sum = sum.wrapping_add(PieceSummary::parse(&piece).unwrap().put_hash);
+        let mut chunks = self.machine.backup_view().slot_chunks(slot(), None);
+        while let Some(chunk) = chunks.next_piece(CHUNK_BYTES) {
+            content.apply(&chunk).unwrap();
+            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().put_hash);
         }
         assert_eq!(sum, self.export().content_hash());
         let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
-        let mut pieces = export.all_chunks(Index::ZERO);
-        while let Some(piece) = pieces.next_piece(CHUNK_BYTES) {
-            let reply = other.load_chunk(&piece);
+        let mut chunks = export.all_chunks(Index::ZERO);
+        while let Some(chunk) = chunks.next_piece(CHUNK_BYTES) {
+            let reply = other.load_chunk(&chunk);
             assert!(reply.starts_with("*3"), "{reply}");
         }
         other.check_invariants();
@@ -70,7 +70,7 @@ impl Host {
 
 #[test]
 fn commands_work_on_long_strings() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_replies(
         "SETRANGE {t}a 1048574 ab => :1048576
          PEXPIRE {t}a 5000 => :1
@@ -129,7 +129,7 @@ fn commands_work_on_long_strings() {
 
 #[test]
 fn small_edit_costs_the_same_on_long_and_short_strings() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_replies("SETRANGE {t}a 99 x => :100\nSETRANGE {t}b 499999999 x => :500000000");
     for command in [
         "APPEND K tail",
@@ -150,17 +150,17 @@ fn small_edit_costs_the_same_on_long_and_short_strings() {
 
 #[test]
 fn migration_sends_a_long_string_once_despite_appends() {
-    let (mut source, (mut target, arrival)) = (Host::new(), Host::with_import_started());
+    let (mut source, (mut target, import_id)) = (TestHost::new(), TestHost::with_import_started());
     let key = format!("{:k<LONG_KEY_MAX$}", "{t}");
     source.call(&["SET", "{t}log", &"x".repeat(3 << 20)]);
     source.call(&["SETBIT", &key, "99999999", "1"]);
     let mut earlier = source.export();
-    assert!(target.import_round(earlier.all_chunks(arrival)) < (3 << 20) + 100_000);
+    assert!(target.import_round(earlier.all_chunks(import_id)) < (3 << 20) + 100_000);
     assert_eq!(target.machine.version(), ClusterVersion::FOURTH);
     for change in ["APPEND {t}log more", "SETRANGE {t}log 70000 y", "EXPIRE {t}log 50"] {
         source.send(change);
         let crate::SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
-        let round = source.export().changes_since(&earlier, arrival, state.next);
+        let round = source.export().changes_since(&earlier, import_id, state.next);
         assert!(target.import_round(round) < 17_000, "{change}");
         earlier = source.export();
     }
@@ -172,11 +172,11 @@ fn migration_sends_a_long_string_once_despite_appends() {
 
 #[test]
 fn a_group_of_version_3_loads_no_long_string() {
-    let mut source = Host::new();
+    let mut source = TestHost::new();
     source.send("SETBIT {t}a 99999999 1");
-    let piece = source.export().all_chunks(Index::ZERO).next_piece(1).unwrap();
+    let chunk = source.export().all_chunks(Index::ZERO).next_piece(1).unwrap();
     assert_eq!(
-        Host::at_version(ClusterVersion::THIRD).load_chunk(&piece),
+        TestHost::at_version(ClusterVersion::THIRD).load_chunk(&chunk),
         "-ERR bad piece: it has format 4; this version reads formats 2 and 3"
     );
 }
@@ -185,8 +185,8 @@ fn a_group_of_version_3_loads_no_long_string() {
 fn scripts_store_long_strings_and_empty_keys_from_version_4_on() {
     let long = "return redis.call('append', '{t}a', string.rep('x', 2^22))";
     let empty = "redis.call('set', '', 'v') return redis.call('get', '')";
-    let run = |host: &mut Host, source| host.call(&["ACROSS", "RUN", "", "", "", source, "0"]);
-    let (mut old, mut new) = (Host::at_version(ClusterVersion::THIRD), Host::new());
+    let run = |host: &mut TestHost, source| host.call(&["ACROSS", "RUN", "", "", "", source, "0"]);
+    let (mut old, mut new) = (TestHost::at_version(ClusterVersion::THIRD), TestHost::new());
     assert!(run(&mut old, long).starts_with("-ERR string exceeds"));
     assert!(run(&mut old, empty).starts_with("-ERR empty keys"));
     assert_eq!([run(&mut new, long), run(&mut new, empty)], [":4194304", "$1 v"]);
@@ -195,7 +195,7 @@ fn scripts_store_long_strings_and_empty_keys_from_version_4_on() {
 
 #[test]
 fn mset_records_one_event_for_each_pair_of_any_length() {
-    let (mut host, long) = (Host::new(), "x".repeat(1_100_000));
+    let (mut host, long) = (TestHost::new(), "x".repeat(1_100_000));
     host.machine.record_events(Some(1 << b'$'));
     host.call(&["MSET", "{t}a", &long, "{t}a", &long, "{t}b", "short"]);
     assert_eq!(host.machine.take_events().len(), 3);

@@ -8,8 +8,8 @@ use crate::Limits;
 const MIB: usize = 1 << 20;
 
 /// Returns a host with a list of 6 MiB, and one of 200 short elements.
-fn host_with_list(version: ClusterVersion) -> Host {
-    let mut host = Host::at_version(version);
+fn host_with_list(version: ClusterVersion) -> TestHost {
+    let mut host = TestHost::at_version(version);
     host.machine.set_limits(Limits { journal_max: 1 << 20, ..Limits::STANDARD });
     for _ in 0..6 {
         host.call(&["RPUSH", "{t}list", &"e".repeat(MIB)]);
@@ -20,7 +20,7 @@ fn host_with_list(version: ClusterVersion) -> Host {
     host
 }
 
-impl Host {
+impl TestHost {
     /// Applies a call with `free` MiB of free memory and chunked replies enabled, and returns its status.
     pub(super) fn with_memory(&mut self, free: u64, call: &[u8]) -> Status {
         self.begin_limited_entry(|used| used + (free << 20));
@@ -67,11 +67,11 @@ fn a_call_without_room_for_its_working_memory_is_refused() {
 fn script_memory_for_replies_is_capped_by_free_memory() {
     let mut host = host_with_list(ClusterVersion::NEWEST);
     host.send("SETRANGE {t}page 100000000 x");
-    let hoard = script_call(
+    let greedy_script = script_call(
         "local t = {} for i = 1, 110 do t[i] = redis.call('getrange', '{t}page', i, 1e6) end",
     );
-    assert_eq!(host.with_memory(0, &hoard), Status::MemoryFull);
-    assert_eq!(host.with_memory(200, &hoard), Status::Ok);
+    assert_eq!(host.with_memory(0, &greedy_script), Status::MemoryFull);
+    assert_eq!(host.with_memory(200, &greedy_script), Status::Ok);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_read_that_repeats_a_value_stops_at_the_share_of_its_group() {
 
 #[test]
 fn chained_blocking_moves_copy_bounded_bytes_per_call() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for link in 0..100 {
         host.send(&format!("BLOCK START {link} BRPOPLPUSH {{t}}{link} {{t}}{} 0", link + 1));
     }

@@ -1,10 +1,10 @@
 //! Replies recorded from Redis 7.2, and where ours differ on purpose.
 
-use super::Host;
+use super::TestHost;
 
 #[test]
 fn geo_commands_match_recorded_redis_replies() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "GEOADD {t}g 10.75 59.91 oslo 5.32 60.39 bergen 179.9 -16.5 east -179.9 -16.5 west => :4
          GEOADD {t}g 0 0 fine 0 86 pole => -ERR invalid longitude,latitude pair 0.000000,86.000000
          ZMSCORE {t}g oslo fine => *2 ,3684363709426071 _
@@ -23,7 +23,7 @@ fn geo_commands_match_recorded_redis_replies() {
 
 #[test]
 fn hyperloglog_commands_match_recorded_redis_replies() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "PFADD {t}p a b c => :1
          PFSELFTEST => +OK
          PFADD {t}p c => :0
@@ -43,7 +43,7 @@ fn hyperloglog_commands_match_recorded_redis_replies() {
 /// Unlike Sunstar, Redis wraps the `LSET` index 2³² to the first element, and keeps the sign of a negative zero.
 #[test]
 fn replies_differ_from_redis_as_documented() {
-    Host::new().assert_replies(
+    TestHost::new().assert_replies(
         "RPUSH {t}l a => :1
          LSET {t}l 4294967296 b => -ERR index out of range
          ZADD {t}z 0 a => :1

@@ -1,4 +1,4 @@
-//! Tests of short calls that use one large value, name or key repeatedly. `states/repeating` tries every command on
+//! Tests of short calls that use one large value, name or key repeatedly. `states/allocations` tries every command on
 //! large values; these cases need more setup or an exact result.
 
 use expect_test::expect;
@@ -17,8 +17,8 @@ fn hexpire(count: usize) -> String {
     format!("HEXPIRE {{t}}h 600 FIELDS {count}{}", " f".repeat(count))
 }
 
-fn host_with_large_field(version: ClusterVersion) -> Host {
-    let mut host = Host::at_version(version);
+fn host_with_large_field(version: ClusterVersion) -> TestHost {
+    let mut host = TestHost::at_version(version);
     host.machine.set_limits(Limits { work_max: 8_000_000, journal_max: 0, ..Limits::STANDARD });
     host.call(&["HSET", "{t}h", "f", &"v".repeat(MIB / 2)]);
     host
@@ -58,16 +58,16 @@ fn a_field_is_not_copied_once_the_work_is_used_up() {
 fn repeated_hash_field_is_charged_once() {
     let mut host = host_with_large_field(ClusterVersion::NEWEST);
     assert_eq!(host.with_memory(2, &call_of(exec([encode(&hexpire(1_000))]))), Status::Ok);
-    let sign = host.send("VERSION {t}h");
+    let token = host.send("VERSION {t}h");
     host.assert_replies("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");
-    assert_ne!(host.send("VERSION {t}h"), sign, "the same deadline is a write too");
+    assert_ne!(host.send("VERSION {t}h"), token, "the same deadline is a write too");
     host.assert_replies("HTTL {t}h FIELDS 1 f => *1 :600");
 }
 
 #[test]
 fn rollback_restores_repeatedly_overwritten_items() {
     for seed in 0..40 {
-        let (mut host, mut random) = (Host::new(), fastrand::Rng::with_seed(seed));
+        let (mut host, mut random) = (TestHost::new(), fastrand::Rng::with_seed(seed));
         let ballast = call_of(["HSET", "{t}ballast", "f", &"v".repeat(MIB)]);
         let value = |random: &mut fastrand::Rng| {
             random.alphabetic().to_string().repeat(200 + random.usize(..6) / 5)
@@ -98,7 +98,7 @@ fn rollback_restores_repeatedly_overwritten_items() {
 #[test]
 fn a_repeated_stream_does_not_repeat_the_name_of_its_group() {
     for version in TESTED_VERSIONS {
-        let (mut host, group) = (Host::at_version(version), "g".repeat(60_000));
+        let (mut host, group) = (TestHost::at_version(version), "g".repeat(60_000));
         host.send("XADD {t}s 1 a b");
         host.send(&format!("XGROUP CREATE {{t}}s {group} 0"));
         host.send(&format!("XREADGROUP GROUP {group} c STREAMS {{t}}s >"));
@@ -112,7 +112,7 @@ fn a_repeated_stream_does_not_repeat_the_name_of_its_group() {
 #[test]
 fn a_repeated_set_of_integers_is_unpacked_once() {
     for version in TESTED_VERSIONS {
-        let mut host = Host::at_version(version);
+        let mut host = TestHost::at_version(version);
         let members: Vec<_> = (0..500).map(|it| (i64::MAX - it).to_string()).collect();
         host.send(&format!("SADD {{t}}s {}", members.join(" ")));
         let keys = format!("SINTER {{t}}none{}", " {t}s".repeat(1_000));
@@ -123,7 +123,7 @@ fn a_repeated_set_of_integers_is_unpacked_once() {
 
 #[test]
 fn events_do_not_repeat_a_long_key_for_each_change() {
-    let (mut host, key) = (Host::new(), format!("{{t}}{}", "k".repeat(50_000)));
+    let (mut host, key) = (TestHost::new(), format!("{{t}}{}", "k".repeat(50_000)));
     host.machine.record_events(Some(u128::MAX));
     let bitfield = format!("BITFIELD {key}{}", " INCRBY u8 0 1".repeat(200));
     let peak = peak_mib(|| assert!(host.send(&bitfield).ends_with(":200")));
@@ -133,7 +133,7 @@ fn events_do_not_repeat_a_long_key_for_each_change() {
 
 #[test]
 fn repeated_stores_to_long_keys_record_each_key_once() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.send("SADD {t}s a");
     host.send("WATCH {t}absent");
     let source = "local key = '{t}' .. string.rep('k', 50000) \
@@ -153,7 +153,7 @@ fn values_that_are_replaced_again_and_again_do_not_pile_up() {
         (format!("SADD {{t}}a {}", members.join(" ")), vec![encode("SUNIONSTORE {t}b {t}a")]),
         ("GET {t}a".to_owned(), vec![script_call(fill), encode("FLUSHSLOT")]),
     ] {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         host.send(&setup);
         let rounds = || round.iter().cycle().take(10 * round.len());
         let peak = peak_mib(|| {

@@ -8,7 +8,7 @@ use crate::SlotContent;
 
 #[test]
 fn multi_slot_call_has_no_effect_if_a_slot_has_migrated() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_replies("ACROSS MSET a 1 b 1 => +OK");
     assert!(host.send("BLOCK START 1 ACROSS BLPOP {t} {b}l 0").starts_with("+WAITING"));
     host.machine.freeze_slot(Slot::of_key(b"b")).unwrap();
@@ -26,7 +26,7 @@ fn multi_slot_call_has_no_effect_if_a_slot_has_migrated() {
 
 #[test]
 fn ttl_is_preserved_between_slots_with_different_clocks() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.machine.tables_mut().set_clock_offset(Slot::of_key(b"b"), 60_000);
     host.assert_replies(
         "ACROSS SET a 1 PX 500 => +OK\nACROSS RENAME a b => +OK\nACROSS PTTL b => :500",
@@ -35,7 +35,7 @@ fn ttl_is_preserved_between_slots_with_different_clocks() {
 
 #[test]
 fn the_longest_key_keeps_its_database_in_snapshots_and_pieces() {
-    let (mut host, key) = (Host::new(), format!("{:x<KEY_MAX$}", "{t}"));
+    let (mut host, key) = (TestHost::new(), format!("{:x<KEY_MAX$}", "{t}"));
     host.send(&format!("IN 15 SET {key} 1 EX 9"));
     host.send("SWAPSLOTS 15 4");
     let (host, mut sizes) = (host.clone_via_snapshot(), Default::default());

@@ -8,23 +8,23 @@ use super::*;
 use crate::state::sources::script_sha1;
 use crate::{Limits, SizeLimit};
 
-fn run(host: &mut Host, grants: &[u8], source: &str) -> String {
+fn run(host: &mut TestHost, grants: &[u8], source: &str) -> String {
     host.call(&[&b"RUN"[..], b"", grants, b"", source.as_bytes(), b"0"])
 }
 
 #[test]
 fn restored_replica_scans_and_hits_script_limits_identically() {
     for version in [ClusterVersion::THIRD, ClusterVersion::FOURTH] {
-        check_scan_and_limits(Host::at_version(version));
+        check_scan_and_limits(TestHost::at_version(version));
     }
 }
 
-fn check_scan_and_limits(mut host: Host) {
+fn check_scan_and_limits(mut host: TestHost) {
     host.eval("for i = 1, 300 do redis.call('mset', i, i, '{t}' .. i, i) end");
     host.eval("for i = 21, 300 do redis.call('del', '{t}' .. i) end");
-    let mut twin = host.clone_via_snapshot();
-    host.machine.set_limits(whole::SMALL_LIMITS);
-    twin.machine.set_limits(whole::SMALL_LIMITS);
+    let mut replica = host.clone_via_snapshot();
+    host.machine.set_limits(atomicity::SMALL_LIMITS);
+    replica.machine.set_limits(atomicity::SMALL_LIMITS);
     let scan = "local all, step = {}, {0}
         repeat step = redis.call('scan', step[1]) for _, key in ipairs(step[2]) do all[#all + 1] = key end
         until step[1] == '0'
@@ -37,14 +37,14 @@ fn check_scan_and_limits(mut host: Host) {
     {
         let reply = host.eval(source);
         assert!(reply.starts_with(start), "{reply}");
-        assert_eq!(twin.eval(source), reply);
-        assert_eq!(host.machine.state_hash(), twin.machine.state_hash());
+        assert_eq!(replica.eval(source), reply);
+        assert_eq!(host.machine.state_hash(), replica.machine.state_hash());
     }
 }
 
 #[test]
 fn a_script_has_only_its_users_rights() {
-    let (mut host, mut grants) = (Host::new(), call_of(["ann"]));
+    let (mut host, mut grants) = (TestHost::new(), call_of(["ann"]));
     let names = |names: &str| names.split(' ').map(String::from).collect::<Vec<_>>();
     let patterns = ["~a*", "%R~r*", "%W~w*"].map(Vec::from);
     Grants::push_selector(&mut grants, &names("a b"), &names("del"), &patterns);
@@ -64,7 +64,7 @@ fn a_script_has_only_its_users_rights() {
 
 #[test]
 fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let kept = host.send("REGISTRY KEEP kept").split_off(4);
     let shas: Vec<_> =
         (0..600).map(|it| host.send(&format!("REGISTRY CACHE {it}")).split_off(4)).collect();
@@ -76,7 +76,7 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
 
 #[test]
 fn a_script_exceeds_its_limits_once_per_entry() {
-    let mut host = Host::at_version(ClusterVersion::THIRD);
+    let mut host = TestHost::at_version(ClusterVersion::THIRD);
     let greedy = script_call("redis.call('incr', 'n') string.rep('x', 1e9)");
     let other = script_call("return redis.call('get', 'n')");
     for runs in ["1", "2"] {
@@ -87,36 +87,37 @@ fn a_script_exceeds_its_limits_once_per_entry() {
 
 #[test]
 fn script_error_counts_as_exceeded_limit_only_in_version_3() {
-    let feigning = script_call("return {err = 'ERR Script exceeded'}");
+    let fake_error = script_call("return {err = 'ERR Script exceeded'}");
     for (version, counts) in [(ClusterVersion::THIRD, true), (ClusterVersion::FOURTH, false)] {
-        let reply = Host::at_version(version).call(&[&b"EXEC"[..], b"0", &feigning, &feigning]);
+        let reply =
+            TestHost::at_version(version).call(&[&b"EXEC"[..], b"0", &fake_error, &fake_error]);
         assert_eq!(reply.ends_with("has just exceeded a limit"), counts, "{reply}");
     }
 }
 
 #[test]
 fn callable_commands_match_the_command_table() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for row in Row::all() {
         let arguments = ",'1'".repeat(row.arity.unsigned_abs() as usize - 1);
         let reply = host.eval(&format!("return redis.pcall('{}'{arguments})", row.name));
         let found = (reply.contains("Unknown Redis command"), reply.contains("not allowed from"));
         let mode = row.in_scripts;
-        let said = (mode == ScriptMode::UnknownCommand, mode == ScriptMode::NotAllowed);
-        assert_eq!(found, said, "{row:?}: {reply}");
+        let expected = (mode == ScriptMode::UnknownCommand, mode == ScriptMode::NotAllowed);
+        assert_eq!(found, expected, "{row:?}: {reply}");
     }
 }
 
-/// Builds a `run` call that refers to `source` by hash, and includes `brings` as the source text.
-fn call_by_hash(run: &str, source: &str, brings: &str) -> Vec<u8> {
+/// Builds a `run` call that refers to `source` by hash, and includes `included` as the source text.
+fn call_by_hash(run: &str, source: &str, included: &str) -> Vec<u8> {
     let (name, mut call) = (script_sha1(source.as_bytes()), Vec::new());
-    sources::write([(&name, brings.as_bytes())], &mut call);
+    sources::write([(&name, included.as_bytes())], &mut call);
     [call, call_of([run.as_bytes(), b"", b"", b"", &name, b"0"])].concat()
 }
 
 /// Runs a script by hash. Returns its reply, or `None` if the source is missing.
-fn run_by_hash(host: &mut Host, source: &str, brings: &str) -> Option<String> {
-    let answer = host.apply(call_op(&call_by_hash("RUN", source, brings)));
+fn run_by_hash(host: &mut TestHost, source: &str, included: &str) -> Option<String> {
+    let answer = host.apply(call_op(&call_by_hash("RUN", source, included)));
     let is_missing = (answer.status, answer.number) == (Status::WindowExceeded, sources::MISSING);
     assert_eq!(is_missing, answer.reply.is_none());
     answer.reply.map(|reply| reply_text(&reply))
@@ -124,27 +125,27 @@ fn run_by_hash(host: &mut Host, source: &str, brings: &str) -> Option<String> {
 
 #[test]
 fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let sources: Vec<_> = (0..9).map(|n| format!("return {n} --{}", " ".repeat(500_000))).collect();
     assert_eq!(run_by_hash(&mut host, &sources[0], ""), None);
     assert!(run_by_hash(&mut host, &sources[0], "return 1").unwrap().starts_with("-ERR"));
     for source in &sources[..8] {
         run_by_hash(&mut host, source, source).unwrap();
     }
-    let mut twin = host.clone_via_snapshot();
-    for host in [&mut host, &mut twin] {
+    let mut replica = host.clone_via_snapshot();
+    for host in [&mut host, &mut replica] {
         assert_eq!(run_by_hash(host, &sources[0], "").unwrap(), ":0");
         assert_eq!(run_by_hash(host, &sources[8], &sources[8]).unwrap(), ":8");
         assert_eq!(run_by_hash(host, &sources[0], ""), None);
         assert_eq!(run_by_hash(host, &sources[1], "").unwrap(), ":1");
         host.check_invariants();
     }
-    assert_eq!(host.machine.state_hash(), twin.machine.state_hash());
+    assert_eq!(host.machine.state_hash(), replica.machine.state_hash());
 }
 
 #[test]
 fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
-    let (mut host, source) = (Host::new(), "return redis.call('del', '{t}n')");
+    let (mut host, source) = (TestHost::new(), "return redis.call('del', '{t}n')");
     host.send("SET {t}n 1");
     let calls = [
         call_by_hash("RUN", source, ""),
@@ -170,9 +171,10 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
 
 #[test]
 fn source_cached_by_a_read_is_visible_only_to_reads() {
-    let (mut host, source) = (Host::new(), "return 7");
-    let read =
-        |host: &Host, brings| host.machine.call(slot(), &call_by_hash("RUN_RO", source, brings));
+    let (mut host, source) = (TestHost::new(), "return 7");
+    let read = |host: &TestHost, included| {
+        host.machine.call(slot(), &call_by_hash("RUN_RO", source, included))
+    };
     let (hash, seven) = (host.machine.state_hash(), Ok((Status::Ok, b":7\r\n".to_vec())));
     assert_eq!(read(&host, ""), Ok((Status::WindowExceeded, Vec::new())));
     assert_eq!([read(&host, source), read(&host, "")], [seven.clone(), seven]);
@@ -183,17 +185,17 @@ fn source_cached_by_a_read_is_visible_only_to_reads() {
 #[test]
 fn version_3_has_no_source_hashes_or_garbage_collection() {
     let join = "local s = '' for n = 1, 4000 do s = s .. 'member:' .. n .. ',' end return #s";
-    assert_eq!(Host::new().eval(join), ":46893");
-    let mut host = Host::at_version(ClusterVersion::THIRD);
+    assert_eq!(TestHost::new().eval(join), ":46893");
+    let mut host = TestHost::at_version(ClusterVersion::THIRD);
     assert!(host.eval(join).contains("64 MiB of memory"));
-    for brings in ["", "return 1"] {
-        assert!(run_by_hash(&mut host, "return 1", brings).unwrap().starts_with("-ERR unknown"));
+    for included in ["", "return 1"] {
+        assert!(run_by_hash(&mut host, "return 1", included).unwrap().starts_with("-ERR unknown"));
     }
 }
 
 #[test]
 fn script_work_limit_grows_only_while_it_removes_data() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.eval("for i = 1, 30000 do redis.call('rpush', 'ids', i) end");
     // Each pop adds 8,000 instructions to the standard limit of 400 million, and 160 to this smaller limit.
     host.machine.set_limits(Limits { work_max: 8_000_000, ..Limits::STANDARD });
@@ -209,21 +211,21 @@ fn script_work_limit_grows_only_while_it_removes_data() {
 #[test]
 fn the_clock_counts_instructions_from_version_5_on() {
     let wait = "local n = 0 while os.clock() < 0.001 do n = n + 1 end return {n > 100, os.clock() < 0.0011}";
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert_eq!(host.eval(wait), "*2 :1 :1");
-    let old = Host::at_version(ClusterVersion::FOURTH).eval(wait);
+    let old = TestHost::at_version(ClusterVersion::FOURTH).eval(wait);
     assert!(old.contains("nonexistent global variable 'os'"), "{old}");
 
     // Removing keys raises the work limit, which must not set `os.clock` back.
     host.eval("for i = 1, 500 do redis.call('set', i, i) end");
     let drain = "for i = 1, 500 do redis.call('del', i) end return os.clock() * 1e9";
-    assert_eq!(host.eval(drain), Host::new().eval(drain));
+    assert_eq!(host.eval(drain), TestHost::new().eval(drain));
 }
 
 #[test]
 fn bad_log_level_error_depends_on_the_cluster_version() {
     for (version, error) in [(4, "-ERR Invalid debug level."), (5, "-ERR Invalid log level.")] {
-        let reply = Host::at_version(ClusterVersion(version)).eval("redis.log(9, 'x')");
+        let reply = TestHost::at_version(ClusterVersion(version)).eval("redis.log(9, 'x')");
         assert!(reply.starts_with(error), "{reply}");
     }
 }

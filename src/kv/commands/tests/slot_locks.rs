@@ -9,12 +9,12 @@ fn stake(key: &str) -> LockedKey {
     LockedKey::of_key(Slot::of_key(key.as_bytes()), key.as_bytes())
 }
 
-impl Host {
+impl TestHost {
     /// Locks `keys` for pipeline `nonce`, and returns the keys that could not be locked.
     fn lock_keys(&mut self, nonce: u64, keys: &[&str]) -> Vec<LockedKey> {
-        let mut stakes: Vec<_> = keys.iter().map(|key| stake(key)).collect();
-        stakes.sort_unstable();
-        let call = [Step::Claim.of_claim(nonce), call_of([bytes_of(&stakes)])].concat();
+        let mut locked_keys: Vec<_> = keys.iter().map(|key| stake(key)).collect();
+        locked_keys.sort_unstable();
+        let call = [Step::Claim.of_claim(nonce), call_of([bytes_of(&locked_keys)])].concat();
         let reply = self.apply(call_op(&call)).reply.unwrap();
         let Some(Told::Claimed(refused)) = Told::read(&reply) else { panic!("{reply:?}") };
         refused
@@ -37,7 +37,7 @@ impl Host {
 
 #[test]
 fn slot_lock_admits_only_its_own_pipeline_across_snapshots() {
-    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    let mut host = TestHost::at_version(ClusterVersion::FOURTH);
     assert_eq!(host.lock_keys(1, &["a", "b"]), []);
     let mut host = host.clone_via_snapshot();
     assert_eq!(host.lock_keys(2, &["b", "c"]), [stake("b")]);
@@ -53,7 +53,7 @@ fn slot_lock_admits_only_its_own_pipeline_across_snapshots() {
 
 #[test]
 fn slot_lock_expires_only_when_unused() {
-    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    let mut host = TestHost::at_version(ClusterVersion::FOURTH);
     host.lock_keys(1, &["a"]);
     for count in 1..=5 {
         host.now_ms += 1_500;
@@ -65,7 +65,7 @@ fn slot_lock_expires_only_when_unused() {
 
 #[test]
 fn a_read_that_finds_a_claim_overdue_waits_for_the_log_to_say_so() {
-    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    let mut host = TestHost::at_version(ClusterVersion::FOURTH);
     host.lock_keys(1, &["a"]);
     let read_at = |ms: u64| {
         host.machine.read_at_time(WallTime(ms * 1_000), || host.machine.get(b"a").is_ok())

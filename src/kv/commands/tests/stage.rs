@@ -20,7 +20,7 @@ fn bulk(value: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()
 }
 
-impl Host {
+impl TestHost {
     /// Applies a call with chunked replies enabled, in a log entry that limits the state to `bytes_max`.
     fn call_chunked_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
         self.begin_limited_entry(|_| bytes_max);
@@ -39,8 +39,8 @@ impl Host {
     fn stage(&mut self, body: &[u8]) -> Token {
         let opened = self.call_chunked(&Stage::Open(body.len() as u64).to_call());
         let token = Handle::read(&opened).unwrap().token;
-        for (number, piece) in body.chunks(300_000).enumerate() {
-            let put = Stage::Put(&token, number as u64 * 300_000, piece);
+        for (number, chunk) in body.chunks(300_000).enumerate() {
+            let put = Stage::Put(&token, number as u64 * 300_000, chunk);
             assert_eq!(self.call_chunked(&put.to_call()), b"+OK\r\n");
         }
         token
@@ -54,9 +54,9 @@ impl Host {
     fn fetch(&self, reply: &[u8]) -> Vec<u8> {
         let (handle, mut all) = (Handle::read(reply).unwrap(), Vec::new());
         while (all.len() as u64) < handle.length {
-            let piece =
+            let chunk =
                 self.read_chunked(&Stage::Get(&handle.token, all.len() as u64, 700_000).to_call());
-            all.extend_from_slice(piece.strip_prefix(&[RAW]).unwrap());
+            all.extend_from_slice(chunk.strip_prefix(&[RAW]).unwrap());
         }
         all
     }
@@ -64,7 +64,7 @@ impl Host {
 
 #[test]
 fn a_staged_call_runs_once_also_after_a_restart() {
-    let (mut host, value) = (Host::new(), random_bytes(2 * VALUE_MAX));
+    let (mut host, value) = (TestHost::new(), random_bytes(2 * VALUE_MAX));
     let token = host.stage(&call_of([&b"APPEND"[..], b"{t}k", &value]));
     assert_eq!((host.send("EXISTS {t}k"), host.machine.key_count()), (":0".to_owned(), 0));
     host.machine = host.machine.clone_via_snapshot(1 << 16);
@@ -88,7 +88,7 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
         "SET {t}k V PXAT 1",
         "SETNX {t}n V",
     ] {
-        let mut hosts = [Host::new(), Host::new()];
+        let mut hosts = [TestHost::new(), TestHost::new()];
         let words: Vec<_> =
             words.split(' ').map(|it| if it == "V" { &value[..] } else { it.as_bytes() }).collect();
         let (call, at) = (call_of(&words), words.iter().position(|it| it.len() > 9).unwrap());
@@ -113,12 +113,12 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
 
 #[test]
 fn abandoned_chunks_expire_and_do_not_count_as_keys() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let before = host.machine.tables().memory();
     let token = host.stage(&random_bytes(2 * VALUE_MAX));
     host.send("FLUSHSLOT");
     assert!(host.machine.tables().memory() > 2 * VALUE_MAX as u64);
-    assert_eq!((host.machine.key_count(), host.machine.once_count()), (0, 0));
+    assert_eq!((host.machine.key_count(), host.machine.once_record_count()), (0, 0));
     host.now_ms += 61_000;
     assert_eq!(host.call_chunked(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
     assert_eq!(host.machine.tables().memory(), before);
@@ -126,7 +126,7 @@ fn abandoned_chunks_expire_and_do_not_count_as_keys() {
 
 #[test]
 fn upload_without_enough_memory_is_rejected_at_open() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let open = |length: usize| Stage::Open(length as u64).to_call();
     assert_eq!(host.call_chunked_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
     assert_eq!(
@@ -142,7 +142,7 @@ fn upload_without_enough_memory_is_rejected_at_open() {
 
 #[test]
 fn the_long_reply_to_a_write_is_part_of_the_state() {
-    let (mut host, value) = (Host::new(), random_bytes(CALL_REPLY_MAX + 1));
+    let (mut host, value) = (TestHost::new(), random_bytes(CALL_REPLY_MAX + 1));
     host.run_staged(&call_of([&b"SET"[..], b"{t}k", &value]), b"");
     let take = call_of(["GETDEL", "{t}k"]);
     let refused = host.apply(call_op(&take)).reply.unwrap();
@@ -156,7 +156,7 @@ fn the_long_reply_to_a_write_is_part_of_the_state() {
 
 #[test]
 fn the_long_reply_to_a_read_is_what_was_there_then() {
-    let (mut host, line) = (Host::new(), random_bytes(300));
+    let (mut host, line) = (TestHost::new(), random_bytes(300));
     for _ in 0..20 {
         host.call(&[&[&b"RPUSH"[..], b"{t}log"], &[&line[..]; 500][..]].concat());
     }
@@ -174,7 +174,7 @@ fn the_long_reply_to_a_read_is_what_was_there_then() {
 
 #[test]
 fn long_pop_reply_is_chunked_or_pushed_back_for_old_clients() {
-    let (mut host, value) = (Host::new(), random_bytes(CALL_REPLY_MAX / 2));
+    let (mut host, value) = (TestHost::new(), random_bytes(CALL_REPLY_MAX / 2));
     let step =
         |step| call_of(["BLOCK", step, "w", "BLMPOP", "0", "1", "{t}q", "LEFT", "COUNT", "3"]);
     let push = call_of([&b"RPUSH"[..], b"{t}q", &value, &value, &value]);
@@ -190,7 +190,7 @@ fn long_pop_reply_is_chunked_or_pushed_back_for_old_clients() {
 
 #[test]
 fn operations_happen_all_or_not_at_all() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let operations = |rows: &[(u8, &str, &str)]| {
         let mut call = call_of(["OPERATIONS"]);
         for &(kind, key, value) in rows {
@@ -210,7 +210,7 @@ fn operations_happen_all_or_not_at_all() {
 
 #[test]
 fn staged_call_is_checked_against_its_permissions() {
-    let (mut host, mut grants) = (Host::new(), call_of(["alice"]));
+    let (mut host, mut grants) = (TestHost::new(), call_of(["alice"]));
     let allowed = ["set", "exec"].map(str::to_owned);
     Grants::push_selector(&mut grants, &allowed, &vec![String::new(); 3], &[b"~{t}own*".to_vec()]);
     let set = |key| call_of(["SET", key, "v"]);
@@ -234,7 +234,7 @@ fn staged_call_is_checked_against_its_permissions() {
 #[test]
 fn a_staged_call_cannot_run_another() {
     for head in [&[][..], &["SOURCES", ""], &["SOURCES", "", "SOURCES", ""], &["ACROSS"]] {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         let token = host.stage(&call_of(["SET", "{t}k", "v"]));
         let inner = Stage::Run(&token, Envelope::default()).to_call();
         let reply = host.run_staged(&[call_of(head), inner].concat(), &[]);
@@ -245,7 +245,7 @@ fn a_staged_call_cannot_run_another() {
 
 #[test]
 fn version_3_rejects_stage_and_operations() {
-    let mut host = Host::at_version(ClusterVersion::THIRD);
+    let mut host = TestHost::at_version(ClusterVersion::THIRD);
     for call in [Stage::Open(1).to_call(), call_of(["OPERATIONS"])] {
         assert!(host.call_chunked(&call).starts_with(b"-ERR unknown command"));
     }
@@ -256,7 +256,7 @@ fn version_3_rejects_stage_and_operations() {
 
 #[test]
 fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
-    let mut host = Host::at_version(ClusterVersion::SIXTH);
+    let mut host = TestHost::at_version(ClusterVersion::SIXTH);
     let fill = "for i = 1, 40000 do redis.call('xadd', '{t}s', '*', ARGV[1], 1) end";
     assert_eq!(host.call(&["RUN", "", "", "", fill, "0", &"n".repeat(2_000)]), "_");
     let is_whole = |reply: Vec<u8>| Handle::read(&reply).is_some_and(|it| it.length > 80_000_000);

@@ -8,11 +8,11 @@
 //!
 //! `SUNSTAR_STATES=1..100` runs other seeds, and `SUNSTAR_STATES_ONLY=blpop,sort` only some commands.
 
+mod allocations;
+mod blocked_clients;
 mod gateway;
 mod groups;
-mod rehearsing;
-mod repeating;
-mod waiting;
+mod trial_runs;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -21,11 +21,11 @@ use std::ops::Range;
 use fastrand::Rng;
 use sunstar_base::resp::{Protocol, convert};
 use sunstar_commands::{Categories, Command, CommandTip, Flags, Id};
-use sunstar_generator::{KEYS_MAX, Sample, group_commands};
+use sunstar_generator::{GeneratedCommand, KEYS_MAX, group_commands};
 use sunstar_store::encoding::content_hash;
 
 use self::gateway::{CommandForm, Request, Route};
-use self::groups::{AccessFault, KEY_ACCESS_FAULTS, Resource, Setup, TestGroups, ValuesByKey};
+use self::groups::{AccessFault, KEY_ACCESS_FAULTS, ResourceLimit, Setup, TestGroups, ValuesByKey};
 
 /// The number of random attempts within which valid arguments must be found for each command.
 const SAMPLE_ATTEMPTS_MAX: usize = 200;
@@ -59,15 +59,16 @@ fn commands_under_once_handle_every_key_state() {
 fn per_group_transactions_match_a_single_group() {
     let compare = |request: &Request, random: &mut Rng| {
         let fault_free = key_states(request, random).into_iter().filter(|it| it.1.is_none());
-        for (fills, _) in fault_free.chain([(ALL_POPULATED, None)]) {
-            let is_beside = random.u8(..3) == 0;
-            let _named = PrintOnPanic((fills, is_beside));
-            let mut groups = request.set_up_groups(Route::Direct, fills);
+        for (setups, _) in fault_free.chain([(ALL_POPULATED, None)]) {
+            let is_colocated = random.u8(..3) == 0;
+            let _named = PrintOnPanic((setups, is_colocated));
+            let mut groups = request.set_up_groups(Route::Direct, setups);
             groups.advance_clock();
             let call = request.encode_call(&groups, 0);
-            let reply = rehearsing::run_delegated(&mut groups, call, is_beside)
+            let reply = trial_runs::run_delegated(&mut groups, call, is_colocated)
                 .expect("nothing is in its way");
-            let seen = fills.map(|fill| if fill == Setup::Expired { Setup::Absent } else { fill });
+            let seen =
+                setups.map(|setup| if setup == Setup::Expired { Setup::Absent } else { setup });
             assert_eq!(Outcome::new(request, &reply, &groups), run_without_fault(request, seen));
         }
     };
@@ -78,9 +79,9 @@ fn per_group_transactions_match_a_single_group() {
 
 #[derive(Clone, Copy, Debug)]
 enum InjectedFault {
-    /// An obstacle, such as a lock or a migration, in the slot of the key with this index.
+    /// A lock or migration that blocks access to the slot of the key with this index.
     BlockedKey(usize, AccessFault),
-    LowLimit(Resource),
+    LowLimit(ResourceLimit),
 }
 
 /// A command's reply and resulting keys, without the parts that may legitimately vary.
@@ -119,8 +120,8 @@ fn for_each_command(form: CommandForm, test: fn(&Request, &mut Rng), wanted: fn(
         {
             let trial = || {
                 // The seed depends on the command's name, so adding a command does not change the other commands' cases.
-                let own = content_hash::of_bytes(seed, format!("{row:?}{form:?}").as_bytes());
-                let mut random = Rng::with_seed(own);
+                let case_seed = content_hash::of_bytes(seed, format!("{row:?}{form:?}").as_bytes());
+                let mut random = Rng::with_seed(case_seed);
                 let request = Request::new(valid_sample(row, &mut random), form, &mut random);
                 let _named = PrintOnPanic((seed, &request));
                 test(&request, &mut random);
@@ -135,10 +136,10 @@ fn check_all_commands(form: CommandForm) {
     for_each_command(form, check_all_states, |_| true);
 }
 
-fn valid_sample(row: &'static Command, random: &mut Rng) -> Sample {
+fn valid_sample(row: &'static Command, random: &mut Rng) -> GeneratedCommand {
     let mut error = String::new();
     for _ in 0..SAMPLE_ATTEMPTS_MAX {
-        let sample = Sample::random(row, &groups::key_names(), random);
+        let sample = GeneratedCommand::random(row, &groups::key_names(), random);
         let _named = PrintOnPanic(sample.words.clone());
         let form =
             if CommandForm::Plain.supports(row) { CommandForm::Plain } else { CommandForm::Script };
@@ -156,31 +157,31 @@ fn valid_sample(row: &'static Command, random: &mut Rng) -> Sample {
 
 fn check_all_states(request: &Request, random: &mut Rng) {
     let mut known = BTreeMap::new();
-    let mut meet = |route, fills: KeyStates, disturbance| {
-        let _named = PrintOnPanic((route, fills, disturbance));
-        let seen = fills.map(|fill| if fill == Setup::Expired { Setup::Absent } else { fill });
+    let mut run_case = |route, setups: KeyStates, fault| {
+        let _named = PrintOnPanic((route, setups, fault));
+        let seen = setups.map(|setup| if setup == Setup::Expired { Setup::Absent } else { setup });
         let expected = known.entry(seen).or_insert_with(|| run_without_fault(request, seen));
-        assert_eq!(run_with_fault(request, route, fills, disturbance, expected), *expected);
+        assert_eq!(run_with_fault(request, route, setups, fault, expected), *expected);
     };
     let (states, mut routes) = (key_states(request, random), request.routes());
     if uses_keyspace(request.sample.command) {
         // Keyspace-wide commands are slow because they visit all slots, so test each key state by only one route.
-        meet(Route::SlotRanges, ALL_POPULATED, None);
-        for (fills, disturbance) in states {
-            let is_short = matches!(disturbance, Some(InjectedFault::LowLimit(Resource::Work(_))));
+        run_case(Route::SlotRanges, ALL_POPULATED, None);
+        for (setups, fault) in states {
+            let is_short = matches!(fault, Some(InjectedFault::LowLimit(ResourceLimit::Work(_))));
             let route =
                 if is_short { Route::SlotRanges } else { routes[random.usize(..routes.len())] };
-            meet(route, fills, disturbance);
+            run_case(route, setups, fault);
         }
         return;
     }
     for &route in &routes[1..] {
-        meet(route, ALL_POPULATED, None);
+        run_case(route, ALL_POPULATED, None);
     }
-    for (fills, disturbance) in states {
+    for (setups, fault) in states {
         random.shuffle(&mut routes[1..]);
         for &route in &routes[..3] {
-            meet(route, fills, disturbance);
+            run_case(route, setups, fault);
         }
     }
 }
@@ -192,32 +193,33 @@ fn key_states(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Inj
     let one = random.usize(..KEYS_MAX);
     let keys = if uses_keyspace(command) { one..one + 1 } else { 0..request.key_count() };
     let with =
-        |key, fill| std::array::from_fn(|at| if at == key { fill } else { Setup::Populated });
+        |key, setup| std::array::from_fn(|at| if at == key { setup } else { Setup::Populated });
     let mut states = vec![([Setup::Absent; KEYS_MAX], None)];
-    let mut disturbances = Resource::random_variants(random).map(InjectedFault::LowLimit).to_vec();
+    let mut faults = ResourceLimit::random_variants(random).map(InjectedFault::LowLimit).to_vec();
     for key in keys.clone() {
-        states.extend(UNUSABLE_STATES.map(|fill| (with(key, fill), None)));
-        disturbances
-            .extend(KEY_ACCESS_FAULTS.map(|obstacle| InjectedFault::BlockedKey(key, obstacle)));
+        states.extend(UNUSABLE_STATES.map(|setup| (with(key, setup), None)));
+        faults.extend(
+            KEY_ACCESS_FAULTS.map(|access_fault| InjectedFault::BlockedKey(key, access_fault)),
+        );
     }
-    for disturbance in disturbances {
-        let fill = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(Setup::Populated);
-        states.push((with(random.usize(keys.clone()), fill), Some(disturbance)));
+    for fault in faults {
+        let setup = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(Setup::Populated);
+        states.push((with(random.usize(keys.clone()), setup), Some(fault)));
     }
-    states.retain(|(fills, disturbance)| match command.id {
+    states.retain(|(setups, fault)| match command.id {
         // As in Redis, `DBSIZE` counts keys that have expired but are not removed yet.
-        Id::DBSIZE => !fills.contains(&Setup::Expired),
-        // As in Redis, an offset beyond the longest string is an ordinary error, which undoes nothing around it.
+        Id::DBSIZE => !setups.contains(&Setup::Expired),
+        // As in Redis, a bit offset beyond the string size limit is an ordinary error, which rolls back no other command.
         Id::Bitmap(_) => {
-            !matches!(disturbance, Some(InjectedFault::LowLimit(Resource::StringBytes(_))))
+            !matches!(fault, Some(InjectedFault::LowLimit(ResourceLimit::StringBytes(_))))
         }
         _ => true,
     });
     states
 }
 
-fn run_without_fault(request: &Request, fills: KeyStates) -> Outcome {
-    let mut groups = request.set_up_groups(Route::Direct, fills);
+fn run_without_fault(request: &Request, setups: KeyStates) -> Outcome {
+    let mut groups = request.set_up_groups(Route::Direct, setups);
     let before = groups.named_keys();
     let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
     if request.is_error(&reply) || request.sample.command.is_read() {
@@ -229,27 +231,27 @@ fn run_without_fault(request: &Request, fills: KeyStates) -> Outcome {
 fn run_with_fault(
     request: &Request,
     route: Route,
-    fills: KeyStates,
-    disturbance: Option<InjectedFault>,
+    setups: KeyStates,
+    fault: Option<InjectedFault>,
     expected: &Outcome,
 ) -> Outcome {
-    let mut groups = request.set_up_groups(route, fills);
-    if let Some(disturbance) = disturbance {
-        disturbance.inject(&mut groups);
+    let mut groups = request.set_up_groups(route, setups);
+    if let Some(fault) = fault {
+        fault.inject(&mut groups);
     }
     groups.advance_clock();
     let (before, keys_before) = (groups.slot_hashes(), groups.keys());
     // An exceeded limit or an unserved slot may be reported as an error reply, which counts as a rejection.
     let reply = request.send(&mut groups, route).filter(|reply| {
-        reply[0] != b'-' || disturbance.is_none() || normalize(request, reply) == expected.reply
+        reply[0] != b'-' || fault.is_none() || normalize(request, reply) == expected.reply
     });
     if reply.is_none() {
-        assert!(disturbance.is_some(), "it is refused without a cause");
+        assert!(fault.is_some(), "it is refused without a cause");
         assert_eq!(groups.slot_hashes(), before, "a refusal has changed something");
-    } else if let Some(InjectedFault::BlockedKey(key, obstacle)) = disturbance {
+    } else if let Some(InjectedFault::BlockedKey(key, access_fault)) = fault {
         // A cross-group command may succeed despite the blocked key, because it requests only the keys that it needs.
         let may_pass = route.crosses_groups() && request.key_count() > 1;
-        if matches!(obstacle, AccessFault::Locked | AccessFault::PipelineLock) {
+        if matches!(access_fault, AccessFault::Locked | AccessFault::PipelineLock) {
             let name = (groups::KEYS[key].to_owned(), 0);
             let has_no_keys =
                 request.sample.key_count == 0 && !uses_keyspace(request.sample.command);
@@ -274,8 +276,8 @@ fn run_with_fault(
 impl InjectedFault {
     fn inject(self, groups: &mut TestGroups) {
         match self {
-            Self::BlockedKey(key, obstacle) => groups.block_key(key, obstacle),
-            Self::LowLimit(shortage) => groups.exhausted = Some(shortage),
+            Self::BlockedKey(key, access_fault) => groups.block_key(key, access_fault),
+            Self::LowLimit(limit) => groups.resource_limit = Some(limit),
         }
     }
 }
@@ -284,7 +286,7 @@ impl Outcome {
     fn new(request: &Request, reply: &[u8], groups: &TestGroups) -> Self {
         groups.check_quiescent();
         let mut keys = groups.keys();
-        if request.sample.picks_at_random() && !request.sample.command.is_read() {
+        if request.sample.has_random_result() && !request.sample.command.is_read() {
             for value in keys.values_mut() {
                 value.dump.clear();
             }
@@ -303,7 +305,7 @@ fn normalize(request: &Request, reply: &[u8]) -> Vec<String> {
     if command.id == Id::SCAN {
         // The size of a `SCAN` page depends on how the slots are split into ranges.
         lines.truncate(1);
-    } else if request.sample.picks_at_random() && !request.is_error(reply) {
+    } else if request.sample.has_random_result() && !request.is_error(reply) {
         lines.fill(String::new());
     } else if command.tips.contains(&CommandTip("nondeterministic_output_order")) {
         lines.sort();

@@ -8,7 +8,7 @@ use super::*;
 
 const XINFO_FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
 
-/// Returns a command on a stream whose last ID is about `last`.
+/// Returns a random stream command, with entry IDs near the stream's approximate last ID, `last`.
 fn random_command(random: &mut Rng, last: &mut u64) -> String {
     let (group, consumer) = (random.u8(..5) / 4, random.u8(..4));
     let id = |random: &mut Rng| {
@@ -55,14 +55,14 @@ fn random_command(random: &mut Rng, last: &mut u64) -> String {
     }
 }
 
-fn reply_and_events(host: &mut Host, command: &str) -> (String, Vec<Event>) {
+fn reply_and_events(host: &mut TestHost, command: &str) -> (String, Vec<Event>) {
     host.now_ms += 1;
     (host.send(command), host.machine.take_events())
 }
 
 /// Creates a stream with a group. If `is_raised`, the cluster version is raised midway, so both encodings occur.
-fn host_with_mixed_stream(is_raised: bool) -> Host {
-    let (mut host, mut last) = (Host::at_version(ClusterVersion::FIFTH), 0);
+fn host_with_mixed_stream(is_raised: bool) -> TestHost {
+    let (mut host, mut last) = (TestHost::at_version(ClusterVersion::FIFTH), 0);
     let random = &mut Rng::with_seed(1);
     host.send("XGROUP CREATE {t}s g0 0 MKSTREAM");
     for round in 0..600 {
@@ -78,7 +78,7 @@ fn host_with_mixed_stream(is_raised: bool) -> Host {
 fn random_commands_have_the_replies_and_events_of_the_fifth_version() {
     for (seed, raised_at) in (0..4).zip([0, 1_500].into_iter().cycle()) {
         let (random, mut last) = (&mut Rng::with_seed(seed), 0);
-        let [mut old, mut new] = [ClusterVersion::FIFTH; 2].map(Host::at_version);
+        let [mut old, mut new] = [ClusterVersion::FIFTH; 2].map(TestHost::at_version);
         for round in 0..5_000 {
             if round == raised_at {
                 new.machine.raise_version(ClusterVersion::SIXTH);
@@ -103,7 +103,7 @@ fn random_commands_have_the_replies_and_events_of_the_fifth_version() {
 /// The expected numbers come from the release that finalised cluster version 5.
 #[test]
 fn version_5_state_and_work_costs_are_unchanged() {
-    let (mut host, mut last, mut work) = (Host::at_version(ClusterVersion::FIFTH), 0, 0_u64);
+    let (mut host, mut last, mut work) = (TestHost::at_version(ClusterVersion::FIFTH), 0, 0_u64);
     let random = &mut Rng::with_seed(0);
     host.send("XGROUP CREATE {t}s g0 0 MKSTREAM");
     for _ in 0..5_000 {
@@ -111,17 +111,17 @@ fn version_5_state_and_work_costs_are_unchanged() {
         work = work.wrapping_mul(31).wrapping_add(sunstar_meter::used());
     }
     let payload = host.dump("{t}s");
-    let dumping = sunstar_meter::used();
+    let dump_work = sunstar_meter::used();
     host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &payload]);
     let found =
-        [work, dumping, sunstar_meter::used(), host.machine.bytes(), host.machine.state_hash()];
+        [work, dump_work, sunstar_meter::used(), host.machine.bytes(), host.machine.state_hash()];
     assert_eq!(found, [3_489_405_607_732_431_469, 12_687, 56_005, 57_817, 574_321_629_067_108_509]);
 }
 
 /// Replicas of two releases execute the same entries, so faster code must keep these numbers.
 #[test]
 fn version_6_replies_state_and_work_costs_are_unchanged() {
-    let (mut host, mut last, mut sum) = (Host::at_version(ClusterVersion::SIXTH), 0, 0);
+    let (mut host, mut last, mut sum) = (TestHost::at_version(ClusterVersion::SIXTH), 0, 0);
     let random = &mut Rng::with_seed(0);
     host.send("XGROUP CREATE {t}s g0 0 MKSTREAM");
     host.send("XGROUP CREATE {t}deep g 0 MKSTREAM");
@@ -149,7 +149,7 @@ fn version_6_replies_state_and_work_costs_are_unchanged() {
 #[test]
 fn only_chunks_with_new_encodings_require_version_6() {
     let version_of =
-        |host: &Host| Piece::parse(&host.backup_chunk()).unwrap().min_cluster_version();
+        |host: &TestHost| Piece::parse(&host.backup_chunk()).unwrap().min_cluster_version();
     for command in ["XADD {t}s * f v", "XGROUP CREATE {t}s new $", "XAUTOCLAIM {t}s g0 c 0 -"] {
         let mut host = host_with_mixed_stream(false);
         host.machine.raise_version(ClusterVersion::SIXTH);
@@ -163,12 +163,12 @@ fn only_chunks_with_new_encodings_require_version_6() {
 fn mixed_entries_survive_payloads_copies_and_backups() {
     let (mut host, expected) =
         (host_with_mixed_stream(true), host_with_mixed_stream(false).send(XINFO_FULL));
-    let piece = host.backup_chunk();
-    let (load, payload) = ([&b"LOADSLOT"[..], b"0", &piece], host.dump("{t}s"));
-    let refusal = Host::at_version(ClusterVersion::FIFTH).call(&load);
+    let chunk = host.backup_chunk();
+    let (load, payload) = ([&b"LOADSLOT"[..], b"0", &chunk], host.dump("{t}s"));
+    let refusal = TestHost::at_version(ClusterVersion::FIFTH).call(&load);
     assert_eq!(refusal, "-ERR bad piece: it has format 6; this version reads formats 2 to 5");
-    let mut loaded = Host::new();
-    let relabelled = [&[5], &piece[1..]].concat();
+    let mut loaded = TestHost::new();
+    let relabelled = [&[5], &chunk[1..]].concat();
     assert!(loaded.call(&[load[0], load[1], &relabelled]).ends_with("a malformed collection"));
     loaded.call(&load);
     assert_eq!(loaded.send(XINFO_FULL), expected);

@@ -4,7 +4,7 @@ use super::*;
 use crate::Limits;
 
 /// Asserts that each command's work grows less than threefold when the stream is 100 times larger.
-fn assert_work_scales(make: fn(usize) -> Host, commands: &[&str]) {
+fn assert_work_scales(make: fn(usize) -> TestHost, commands: &[&str]) {
     let mut hosts = [500, 50_000].map(make);
     for command in commands {
         let [(_, small), (reply, large)] =
@@ -16,7 +16,7 @@ fn assert_work_scales(make: fn(usize) -> Host, commands: &[&str]) {
 }
 
 /// Runs `command` with `#` replaced by each number from 1 to `count`.
-fn run_repeatedly(host: &mut Host, count: usize, command: &str) {
+fn run_repeatedly(host: &mut TestHost, count: usize, command: &str) {
     for number in 1..=count {
         let reply = host.send(&command.replace('#', &number.to_string()));
         assert!(!reply.starts_with('-'), "{command}: {reply}");
@@ -24,8 +24,8 @@ fn run_repeatedly(host: &mut Host, count: usize, command: &str) {
 }
 
 /// Creates `count` pending entries, alternating between consumers `even` and `odd`; `odd` claimed its own a minute later.
-fn create_backlog(count: usize) -> Host {
-    let mut host = Host::new();
+fn create_backlog(count: usize) -> TestHost {
+    let mut host = TestHost::new();
     host.send("XGROUP CREATE {t}s g 0 MKSTREAM");
     run_repeatedly(&mut host, count, "XADD {t}s # f v");
     run_repeatedly(&mut host, count / 100, "XREADGROUP GROUP g even COUNT 100 STREAMS {t}s >");
@@ -118,7 +118,7 @@ fn work_does_not_grow_with_the_consumer_count() {
 #[test]
 fn acknowledging_takes_less_work_than_in_the_fifth_version() {
     let [fifth, newest] = [ClusterVersion::FIFTH, ClusterVersion::NEWEST].map(|version| {
-        let mut host = Host::at_version(version);
+        let mut host = TestHost::at_version(version);
         host.send("XGROUP CREATE {t}s g 0 MKSTREAM");
         run_repeatedly(&mut host, 1_000, "XADD {t}s # f v");
         host.send("XREADGROUP GROUP g c STREAMS {t}s >");

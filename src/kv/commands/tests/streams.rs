@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn ids_only_rise_even_after_the_last_entry_is_gone() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.assert_replies(
         "XADD {t}s NOMKSTREAM * a 1 => _
          XADD {t}s * a 1 => $6 1000-0
@@ -25,7 +25,7 @@ fn ids_only_rise_even_after_the_last_entry_is_gone() {
 
 #[test]
 fn approximate_trimming_removes_whole_blocks() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for _ in 0..350 {
         host.send("XADD {t}s * a 1");
     }
@@ -43,7 +43,7 @@ fn trim_blocks_are_aligned_and_shrink_for_large_entries() {
     for (version, counts) in
         [(ClusterVersion::FOURTH, [":0", ":0"]), (ClusterVersion::FIFTH, [":70", ":16"])]
     {
-        let mut host = Host::at_version(version);
+        let mut host = TestHost::at_version(version);
         for _ in 0..120 {
             host.send("XADD {t}s * a 1");
             host.call(&["XADD", "{t}large", "*", "a", &"x".repeat(1_000)]);
@@ -57,7 +57,7 @@ fn trim_blocks_are_aligned_and_shrink_for_large_entries() {
 
 #[test]
 fn every_reader_gets_what_was_added_since_it_began_to_wait() {
-    let (mut host, read) = (Host::new(), "XREAD BLOCK 0 STREAMS {t}none {t}s $ $");
+    let (mut host, read) = (TestHost::new(), "XREAD BLOCK 0 STREAMS {t}none {t}s $ $");
     host.send("XADD {t}s 1 a old");
     for id in 0..3 {
         assert!(host.send(&format!("BLOCK START {id} {read}")).starts_with("+WAITING"));
@@ -75,7 +75,7 @@ fn every_reader_gets_what_was_added_since_it_began_to_wait() {
 
 #[test]
 fn xread_truncates_the_reply_for_a_reader_far_behind() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for _ in 0..3 {
         host.call(&["XADD", "{t}s", "*", "a", &"x".repeat(900_000)]);
     }
@@ -85,7 +85,7 @@ fn xread_truncates_the_reply_for_a_reader_far_behind() {
 
 #[test]
 fn entries_and_the_last_id_survive_dump_and_restore() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     for number in 1..200 {
         let (id, value) = (format!("{}-{}", number << 33, 200 - number), "x".repeat(number));
         host.call(&["XADD", "{t}s", &id, ["a", "b"][number % 2], &value]);

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Everything is in one entry of one group's log, so nothing comes between. A command that fails does not undo those
-//! before it, as in Redis, unless it exceeded a Sunstar-specific limit (`whole`).
+//! before it, as in Redis, unless it exceeded a Sunstar-specific limit (`atomicity`).
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
@@ -18,8 +18,8 @@ use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, named_keys, number, whole};
-use crate::commands::cross::elsewhere;
+use crate::calls::{Args, Outcome, atomicity, named_keys, number};
+use crate::commands::cross::split;
 use crate::planted::{PlantedBug, is_planted};
 
 /// Before cluster version 4, a transaction executes no more commands once their replies have this many bytes. The last one
@@ -36,23 +36,23 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let mut calls = queued.iter().filter_map(|call| arguments_of(call));
         calls.try_for_each(|args| Call::resolve(space, &args).check_keys_served(space))?;
     }
-    let (mut unchanged, mut here) = (true, Vec::new());
-    for pair @ [key, sign] in watched {
+    let (mut unchanged, mut local_keys) = (true, Vec::new());
+    for pair @ [key, token] in watched {
         sunstar_meter::charge_bytes(100, key.len());
         unchanged &= match space.check_key(key) {
             Err(failure) if space.remote_calls.is_none() || failure.is_limit() => {
                 return Err(failure);
             }
-            Err(_) => elsewhere::is_watched_key_unchanged(space, key, sign)?,
+            Err(_) => split::is_watched_key_unchanged(space, key, token)?,
             Ok(()) => {
                 space.check_key_lock(key, LockMode::Exclusive)?;
-                here.push(pair);
-                is_unchanged(space, key, sign)?
+                local_keys.push(pair);
+                is_unchanged(space, key, token)?
             }
         };
     }
-    for [key, sign] in here {
-        release_watch(space, key, sign);
+    for [key, token] in local_keys {
+        release_watch(space, key, token);
     }
     if !unchanged && !is_planted(PlantedBug::WatchIgnored) {
         reply.null();
@@ -79,7 +79,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             }
         }
         if space.is_undoable() {
-            whole::check_reply_limits(space, reply)
+            atomicity::check_reply_limits(space, reply)
                 .map_err(|it| it.with_message(transaction_discarded))?;
         }
     }
@@ -93,7 +93,7 @@ fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outco
     }
     let args = arguments_of(call).ok_or(MALFORMED)?;
     let call = Call::resolve(space, &args);
-    let is_apart = match call.id() {
+    let is_forbidden = match call.id() {
         Some(id) => matches!(
             id,
             Id::CALL_EXEC | Id::CALL_ONCE | Id::CALL_SESSION | Id::CALL_WATCH | Id::CALL_UNWATCH
@@ -101,7 +101,7 @@ fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outco
         // Older releases gave this error for any unknown name ending in `WATCH`, and their logs must replay identically.
         None => call.args[0].ends_with(b"WATCH") && space.has_watch_marks(),
     };
-    if is_apart {
+    if is_forbidden {
         return Err(static_error("ERR Command not allowed inside a transaction"));
     }
     call.run(space, reply)

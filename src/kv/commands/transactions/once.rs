@@ -33,7 +33,8 @@ use sunstar_store::encoding::{Reader, UnexpectedEnd};
 
 use crate::calls::call::Call;
 use crate::calls::failure::{
-    Failure, NOT_AN_INTEGER, formatted, static_error, static_limit, unknown_subcommand, wrong_arity,
+    Failure, NOT_AN_INTEGER, owned_error, static_error, static_limit, unknown_subcommand,
+    wrong_arity,
 };
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -93,8 +94,8 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     check_record_limit(space, token)?;
     let start = reply.len();
     if let Err(failure) = call.run(space, reply) {
-        let goes_across = space.may_cross_groups && matches!(failure, Failure::SlotNotServed);
-        if goes_across
+        let crosses_groups = space.may_cross_groups && matches!(failure, Failure::SlotNotServed);
+        if crosses_groups
             || matches!(failure, Failure::WouldBlock(_))
             || failure.is_limit() && space.is_undoable()
         {
@@ -158,8 +159,9 @@ pub(crate) fn handle_session(
 /// Replies with a new token, made unique by the command's group and log position.
 fn open_session(space: &Keyspace<'_>, reply: &mut Reply) {
     const COMMANDS_PER_ENTRY_MAX: u128 = 1 << 24;
-    let (group, place) = (space.log_origin.group, space.log_origin.log_position);
-    let number = u128::from(place.index.0) * COMMANDS_PER_ENTRY_MAX + u128::from(place.position);
+    let (group, position) = (space.log_origin.group, space.log_origin.log_position);
+    let number =
+        u128::from(position.index.0) * COMMANDS_PER_ENTRY_MAX + u128::from(position.position);
     reply.bulk(format!("{}-{}-{number}", space.now_ms(), group.0).as_bytes());
 }
 
@@ -222,7 +224,7 @@ fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
     let now = space.now_ms();
     if opened > now.saturating_add(TOKEN_SKEW_MAX_MS) {
         let ahead = opened - now;
-        return Err(formatted(format!("ERR invalid session: it begins {ahead} ms from now")));
+        return Err(owned_error(format!("ERR invalid session: it begins {ahead} ms from now")));
     }
     // The token is valid through the last millisecond of its lifetime.
     let ends = opened.saturating_add(TOKEN_TTL_MS + 1);
@@ -232,7 +234,7 @@ fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
 /// Fails if `token` needs a new record and the slot already has `RECORDS_PER_SLOT_MAX`.
 fn check_record_limit(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
     let (sums, _) = space.tables().slot_totals(space.slot);
-    if u64::from(sums.record_count - sums.marker_count) >= RECORDS_PER_SLOT_MAX
+    if u64::from(sums.record_count - sums.transient_count) >= RECORDS_PER_SLOT_MAX
         && space.record(token).is_none()
     {
         return Err(TOO_MANY_SESSIONS);
@@ -245,7 +247,7 @@ fn check_record_limit(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
 struct SessionRecord {
     /// The session was closed, so nothing is executed for it any more.
     is_closed: bool,
-    /// No sequence at or below the floor is executed any more.
+    /// The sequence number at or below which commands are no longer executed.
     sequence_floor: u64,
     /// The executed sequence numbers in ascending order, each with its original reply.
     replies: Vec<(u64, Vec<u8>)>,

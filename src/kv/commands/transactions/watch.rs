@@ -39,8 +39,8 @@ pub(crate) fn reply_key_versions(
     for key in &args[1..] {
         let version = version_of(space, key);
         if space.has_watch_marks() {
-            let sign = version.and_then(|_| version_token(space, key));
-            reply.maybe_bulk(sign.as_deref().map(str::as_bytes));
+            let token = version.and_then(|_| version_token(space, key));
+            reply.maybe_bulk(token.as_deref().map(str::as_bytes));
         } else {
             reply.integer(version.unwrap_or(0).cast_signed());
         }
@@ -58,8 +58,8 @@ pub(crate) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         if !space.contains(key) {
             space.mark_watched(key);
         }
-        let sign = version_token(space, key).filter(|_| !is_changing);
-        reply.bulk(sign.as_deref().unwrap_or(INVALID_TOKEN).as_bytes());
+        let token = version_token(space, key).filter(|_| !is_changing);
+        reply.bulk(token.as_deref().unwrap_or(INVALID_TOKEN).as_bytes());
     }
     Ok(())
 }
@@ -70,8 +70,8 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     if !rest.is_empty() {
         return Err(wrong_arity(args[0]));
     }
-    for [key, sign] in pairs {
-        release_watch(space, key, sign);
+    for [key, token] in pairs {
+        release_watch(space, key, token);
     }
     reply.ok();
     Ok(())
@@ -81,7 +81,7 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 pub(super) fn release_watch(space: &mut Keyspace<'_>, key: &[u8], response: &[u8]) {
     space.in_database(token_database(response), |space| {
         if !space.contains(key)
-            && version_token(space, key).is_some_and(|sign| sign.as_bytes() == response)
+            && version_token(space, key).is_some_and(|token| token.as_bytes() == response)
         {
             space.release_watch_mark(key);
         }
@@ -96,8 +96,8 @@ pub(crate) fn is_unchanged(
 ) -> Result<bool, Failure> {
     // A token for a missing key from before the upgrade is compared by the rules of cluster version 1.
     if space.has_watch_marks() && response != LEGACY_ABSENT_TOKEN {
-        let sign = space.in_database(token_database(response), |space| version_token(space, key));
-        return Ok(sign.is_some_and(|sign| sign.as_bytes() == response));
+        let token = space.in_database(token_database(response), |space| version_token(space, key));
+        return Ok(token.is_some_and(|token| token.as_bytes() == response));
     }
     let response = number::parse_u64(response).ok_or(NOT_AN_INTEGER)?;
     Ok(response == version_of(space, key).unwrap_or(0))
@@ -119,9 +119,9 @@ fn version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
     Some(format!("{prefix}{version}.{command_position}"))
 }
 
-fn token_database(sign: &[u8]) -> u8 {
-    let end = sign.iter().position(|&byte| byte == b':');
-    end.and_then(|end| database_of(&sign[..end]).ok()).unwrap_or(0)
+fn token_database(token: &[u8]) -> u8 {
+    let end = token.iter().position(|&byte| byte == b':');
+    end.and_then(|end| database_of(&token[..end]).ok()).unwrap_or(0)
 }
 
 fn version_of(space: &Keyspace<'_>, key: &[u8]) -> Option<u64> {

@@ -39,8 +39,8 @@ impl Machine {
     /// Gives reads the current log entry's memory budget, and limits their replies to the state's size.
     pub(crate) fn use_entry_limit_for_reads(&mut self) {
         let bytes = self.tables().memory();
-        let room = Budget::new(self.memory_limits.size_limit, &self.limits, bytes, 0);
-        (self.state_mut().read_budget, self.state_mut().read_reply_bytes_max) = (room, bytes);
+        let budget = MemoryBudget::new(self.memory_limits.size_limit, &self.limits, bytes, 0);
+        (self.state_mut().read_budget, self.state_mut().read_reply_bytes_max) = (budget, bytes);
     }
 
     /// Takes the largest memory requirement of the stopped commands, in bytes.

@@ -99,22 +99,22 @@ pub(super) fn apply_entry(machine: &mut Machine, entry: &Entry) -> Output {
                 let command = owned.operation();
                 command.map(|operation| Command { sequence: *sequence, operation })
             });
-            let place = |position| Position { index: entry.index, position };
+            let position_at = |position| Position { index: entry.index, position };
             if *atomic {
                 let commands: Vec<_> = commands.collect();
-                return Output::Answers(batch.apply_atomic(place(0), &commands));
+                return Output::Answers(batch.apply_atomic(position_at(0), &commands));
             }
-            let apply = |(position, command)| batch.apply(place(position), command);
+            let apply = |(position, command)| batch.apply(position_at(position), command);
             Output::Answers((0..).zip(commands).map(apply).collect())
         }
         Event::CreateSlot(slot) => Output::SlotOpResult(machine.create_slot(*slot).is_ok()),
         Event::FreezeSlot(slot) => Output::SlotOpResult(machine.freeze_slot(*slot).is_ok()),
         Event::DropSlot(slot) => {
-            let named = match machine.slot_state(*slot) {
+            let migration_id = match machine.slot_state(*slot) {
                 SlotState::Frozen { log_index: id } | SlotState::Arriving(Import { id, .. }) => id,
                 SlotState::Absent | SlotState::Served => entry.index,
             };
-            Output::SlotOpResult(machine.drop_slot(*slot, named).is_ok())
+            Output::SlotOpResult(machine.drop_slot(*slot, migration_id).is_ok())
         }
         Event::BeginImport(slot) => Output::SlotOpResult(machine.begin_import(*slot).is_ok()),
         Event::EndImport(slot, content) => {
@@ -245,15 +245,15 @@ impl Model {
                 state.last_use = self.now;
                 state.lowest_sequence = state.lowest_sequence.max(lowest_sequence.0);
                 state.answers.retain(|&sequence, _| sequence >= state.lowest_sequence);
-                let place = |position| Position { index: entry.index, position };
+                let position_at = |position| Position { index: entry.index, position };
                 let answers = if *atomic {
-                    self.apply_atomic(&mut state, place(0), commands)
+                    self.apply_atomic(&mut state, position_at(0), commands)
                 } else {
                     let rows = (0..).zip(commands).map(|(position, (sequence, owned))| {
                         let Some(operation) = owned.operation() else {
-                            return new_answer(place(position), Status::UnknownCommand);
+                            return new_answer(position_at(position), Status::UnknownCommand);
                         };
-                        state.answer_once(sequence.0, place(position), || {
+                        state.answer_once(sequence.0, position_at(position), || {
                             self.apply_operation(operation)
                         })
                     });
@@ -282,11 +282,12 @@ impl Model {
             Event::DropSlot(slot) => Output::SlotOpResult(self.drop_slot(slot.number())),
             Event::BeginImport(slot) => {
                 let slot = slot.number();
-                let is_here = self.owned_slots.contains(&slot) || self.frozen_slots.contains(&slot);
-                if !is_here {
+                let is_present =
+                    self.owned_slots.contains(&slot) || self.frozen_slots.contains(&slot);
+                if !is_present {
                     self.importing_slots.insert(slot);
                 }
-                Output::SlotOpResult(!is_here)
+                Output::SlotOpResult(!is_present)
             }
             Event::EndImport(slot, content) => {
                 let was_arriving = self.importing_slots.remove(&slot.number());
@@ -470,8 +471,8 @@ impl EntryGenerator {
             _ => {
                 let others =
                     std::iter::repeat_with(|| self.random_key()).take(9).collect::<Vec<_>>();
-                let of_slot = others.into_iter().filter(|key| Slot::of_key(key) == slot);
-                let keys: Vec<_> = of_slot.chain([key]).collect();
+                let slot_keys = others.into_iter().filter(|key| Slot::of_key(key) == slot);
+                let keys: Vec<_> = slot_keys.chain([key]).collect();
                 let content = keys.into_iter().map(|key| (key, self.random_value())).collect();
                 Event::EndImport(slot, content)
             }

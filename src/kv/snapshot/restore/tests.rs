@@ -27,16 +27,16 @@ fn snapshot_bytes() -> Vec<u8> {
     sample_machine().snapshot().next_chunk(1 << 16).expect("there is a state")
 }
 
-fn restore(pieces: &[&[u8]]) -> Result<Machine, RestoreError> {
+fn restore(chunks: &[&[u8]]) -> Result<Machine, RestoreError> {
     let mut restore = Restorer::new(GROUP);
-    for piece in pieces {
-        restore.read_chunk(piece)?;
+    for chunk in chunks {
+        restore.read_chunk(chunk)?;
     }
     restore.finish()
 }
 
-fn error_of(pieces: &[&[u8]]) -> RestoreError {
-    restore(pieces).err().expect("not a state")
+fn error_of(chunks: &[&[u8]]) -> RestoreError {
+    restore(chunks).err().expect("not a state")
 }
 
 #[test]
@@ -94,12 +94,12 @@ fn key_record(key: &[u8]) -> Vec<u8> {
 
 /// Encodes an end record with the given counts and a hash of 0.
 fn end_record(sessions: u64, keys: u64) -> Vec<u8> {
-    encode_record(kind::END, &[sessions, keys, 0])
+    encode_record(kind::END_RECORD, &[sessions, keys, 0])
 }
 
 /// Asserts that the records are valid except for the final hash.
-fn assert_ok(pieces: &[&[u8]]) {
-    assert!(matches!(error_of(pieces), RestoreError::BadHash { expected: 0, .. }));
+fn assert_ok(chunks: &[&[u8]]) {
+    assert!(matches!(error_of(chunks), RestoreError::BadHash { expected: 0, .. }));
 }
 
 #[test]
@@ -107,8 +107,8 @@ fn misplaced_records_are_rejected() {
     let (header, end) = (header_records(), end_record(0, 0));
     let session = encode_record(kind::SESSION_RECORD, &[8, 0, 1]);
     assert_ok(&[&header, &end]);
-    let misplaced = |pieces: &[&[u8]], kind| {
-        assert_eq!(error_of(pieces), RestoreError::MisplacedRecord(kind));
+    let misplaced = |chunks: &[&[u8]], kind| {
+        assert_eq!(error_of(chunks), RestoreError::MisplacedRecord(kind));
     };
     misplaced(&[&session], kind::SESSION_RECORD);
     misplaced(&[&header, &header], kind::HEADER_RECORD);
@@ -116,7 +116,7 @@ fn misplaced_records_are_rejected() {
     misplaced(&[&header, &key_record(b"")], kind::KEY_ENTRY);
     misplaced(&[&header, &slot_record(0), &session], kind::SESSION_RECORD);
     misplaced(&[&header, &session, &slot_record(0), &result_record(1, 0)], kind::CACHED_RESULT);
-    misplaced(&[&header, &end, &end], kind::END);
+    misplaced(&[&header, &end, &end], kind::END_RECORD);
     assert_eq!(error_of(&[&header, &[15]]), RestoreError::UnknownRecord(15));
 }
 
@@ -143,13 +143,13 @@ fn invalid_content_is_rejected_with_a_specific_error() {
     assert!(matches!(error_of(&twice), RestoreError::BadResult { .. }));
     assert_eq!(error_of(&[&header, &slot_record(5), &slot_record(5)]), RestoreError::BadSlot(5));
     assert_eq!(error_of(&[&header, &slot_record(16_384)]), RestoreError::BadSlot(16_384));
-    let home = Slot::of_key(b"k").number();
+    let key_slot = Slot::of_key(b"k").number();
     let (bad, key) = (RestoreError::BadKey, key_record(b"k"));
     assert_eq!(error_of(&[&header, &slot_record(1), &key]), bad(Slot::new(1).expect("in range")));
-    assert_eq!(error_of(&[&header, &slot_record(home), &key, &key]), bad(Slot::of_key(b"k")));
+    assert_eq!(error_of(&[&header, &slot_record(key_slot), &key, &key]), bad(Slot::of_key(b"k")));
     let end = end_record(0, 1);
     assert_eq!(error_of(&[&header, &end]), RestoreError::BadCounts);
-    assert_ok(&[&header, &slot_record(home), &key, &end]);
+    assert_ok(&[&header, &slot_record(key_slot), &key, &end]);
 }
 
 fn metadata_record(bytes: usize) -> Vec<u8> {
@@ -184,8 +184,8 @@ fn served(first: u16, last: u16) -> Vec<u8> {
     [&[kind::SERVED_SLOTS][..], &first.to_le_bytes(), &last.to_le_bytes()].concat()
 }
 
-fn frozen(number: u16, since: u64) -> Vec<u8> {
-    [&[kind::FROZEN_SLOT][..], &number.to_le_bytes(), &since.to_le_bytes()].concat()
+fn frozen(number: u16, frozen_at: u64) -> Vec<u8> {
+    [&[kind::FROZEN_SLOT][..], &number.to_le_bytes(), &frozen_at.to_le_bytes()].concat()
 }
 
 fn importing_record(number: u16, flags: u8) -> Vec<u8> {
@@ -194,7 +194,7 @@ fn importing_record(number: u16, flags: u8) -> Vec<u8> {
 
 fn importing_record_at(number: u16, next: u64, flags: u8) -> Vec<u8> {
     let (number, next) = (number.to_le_bytes(), next.to_le_bytes());
-    [&[kind::IMPORTING][..], &number, &[0; 8], &next, &[0; 8], &[flags]].concat()
+    [&[kind::IMPORTING_SLOT][..], &number, &[0; 8], &next, &[0; 8], &[flags]].concat()
 }
 
 #[test]

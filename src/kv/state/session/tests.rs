@@ -2,8 +2,8 @@ use super::*;
 
 const NOW: WallTime = WallTime(1_000_000_000);
 
-fn saved_result(number: i64) -> SavedResult {
-    SavedResult { number, index: Index(9), position: 1, status: Status::Ok }
+fn cached_result(number: i64) -> CachedResult {
+    CachedResult { number, index: Index(9), position: 1, status: Status::Ok }
 }
 
 fn new_session(lowest: u64) -> Session {
@@ -17,18 +17,20 @@ fn time_after(span: u64) -> WallTime {
 #[test]
 fn sequences_below_the_window_are_forgotten_and_above_it_refused() {
     let mut session = new_session(5);
-    let recall = |session: &Session, at| session.look_up(Sequence(at));
-    assert!(matches!(recall(&session, 0), Lookup::Forgotten));
-    assert!(matches!(recall(&session, 4), Lookup::Forgotten));
-    assert!(matches!(recall(&session, 5), Lookup::New));
+    let lookup = |session: &Session, at| session.look_up(Sequence(at));
+    assert!(matches!(lookup(&session, 0), SequenceState::Forgotten));
+    assert!(matches!(lookup(&session, 4), SequenceState::Forgotten));
+    assert!(matches!(lookup(&session, 5), SequenceState::New));
     let last = 5 + SESSION_WINDOW_MAX - 1;
-    assert!(matches!(recall(&session, last), Lookup::New));
-    assert!(matches!(recall(&session, last + 1), Lookup::WindowExceeded));
-    assert!(matches!(recall(&session, u64::MAX), Lookup::WindowExceeded));
+    assert!(matches!(lookup(&session, last), SequenceState::New));
+    assert!(matches!(lookup(&session, last + 1), SequenceState::WindowExceeded));
+    assert!(matches!(lookup(&session, u64::MAX), SequenceState::WindowExceeded));
 
-    assert_eq!(session.cache_result(Sequence(last), saved_result(1)), usize::from(u16::MAX) + 1);
-    assert!(matches!(recall(&session, last), Lookup::Executed(known) if known == saved_result(1)));
-    assert!(matches!(recall(&session, last - 1), Lookup::New));
+    assert_eq!(session.cache_result(Sequence(last), cached_result(1)), usize::from(u16::MAX) + 1);
+    assert!(
+        matches!(lookup(&session, last), SequenceState::Executed(known) if known == cached_result(1))
+    );
+    assert!(matches!(lookup(&session, last - 1), SequenceState::New));
 }
 
 #[test]
@@ -37,7 +39,7 @@ fn results_are_found_whatever_the_order_they_came_in() {
     for sequence in [3, 1, 7, 2] {
         session.cache_result(
             Sequence(sequence),
-            saved_result(i64::try_from(sequence).expect("small")),
+            cached_result(i64::try_from(sequence).expect("small")),
         );
     }
     assert_eq!(session.begin_batch(Sequence(3), NOW), 2);
@@ -54,33 +56,33 @@ fn results_are_found_whatever_the_order_they_came_in() {
 #[test]
 fn window_start_never_decreases_and_may_skip_all_results() {
     let mut session = new_session(1);
-    session.cache_result(Sequence(4), saved_result(4));
+    session.cache_result(Sequence(4), cached_result(4));
     session.begin_batch(Sequence(4), NOW);
     session.begin_batch(Sequence(2), NOW);
     assert_eq!(session.lowest_sequence(), Sequence(4));
     assert_eq!(session.begin_batch(Sequence(u64::MAX), NOW), 1);
     assert_eq!((session.lowest_sequence(), session.window_len()), (Sequence(u64::MAX), 0));
-    session.cache_result(Sequence(u64::MAX), saved_result(1));
-    assert!(matches!(session.look_up(Sequence(u64::MAX)), Lookup::Executed(_)));
+    session.cache_result(Sequence(u64::MAX), cached_result(1));
+    assert!(matches!(session.look_up(Sequence(u64::MAX)), SequenceState::Executed(_)));
 }
 
 #[test]
 #[should_panic(expected = "executed twice")]
 fn a_second_execution_is_a_bug() {
     let mut session = new_session(1);
-    session.cache_result(Sequence(2), saved_result(1));
-    session.cache_result(Sequence(2), saved_result(1));
+    session.cache_result(Sequence(2), cached_result(1));
+    session.cache_result(Sequence(2), cached_result(1));
 }
 
 #[test]
 fn capacity_is_released_after_a_load_spike() {
     let mut session = new_session(1);
     for sequence in 1..=SESSION_WINDOW_MAX {
-        session.cache_result(Sequence(sequence), saved_result(0));
+        session.cache_result(Sequence(sequence), cached_result(0));
     }
     session.begin_batch(Sequence(SESSION_WINDOW_MAX - 10), NOW);
     assert!(session.results.capacity() < 100, "{}", session.results.capacity());
-    assert!(matches!(session.look_up(Sequence(SESSION_WINDOW_MAX)), Lookup::Executed(_)));
+    assert!(matches!(session.look_up(Sequence(SESSION_WINDOW_MAX)), SequenceState::Executed(_)));
 }
 
 #[test]
@@ -107,7 +109,7 @@ fn bytes_follow_the_results_held() {
     sessions.open(SessionId(1), None, NOW).expect("there is room");
     sessions.open(SessionId(2), None, NOW).expect("there is room");
     let (session, sums) = sessions.begin_batch(SessionId(2), Sequence(1), NOW).expect("open");
-    sums.cache_result(session, Sequence(10), saved_result(1));
+    sums.cache_result(session, Sequence(10), cached_result(1));
     assert_eq!(sessions.bytes(), 2 * SESSION_OVERHEAD + 10 * RESULT_BYTES);
     sessions.begin_batch(SessionId(2), Sequence(9), NOW).expect("open");
     assert_eq!(sessions.bytes(), 2 * SESSION_OVERHEAD + 2 * RESULT_BYTES);

@@ -1,4 +1,4 @@
-//! `cjson.decode`.
+//! The JSON parser behind `cjson.decode`.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! `cjson.encode`.
+//! The JSON encoder behind `cjson.encode`.
 
 use std::ops::RangeInclusive;
 

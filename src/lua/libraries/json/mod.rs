@@ -127,7 +127,7 @@ fn update_integer<'a>(
     if !args.get(index).is_nil() {
         let value = args.int_at(index)?.try_into().ok().filter(|value| (min..=max).contains(value));
         *setting = value.ok_or_else(|| {
-            Error::Argument(0, format!("expected integer between {min} and {max}"))
+            Error::BadArgument(0, format!("expected integer between {min} and {max}"))
         })?;
     }
     Ok(number::count_to_value(*setting))
@@ -149,7 +149,7 @@ fn update_toggle<'a>(
             other => {
                 args.meter.charge_since_v5(2 * other.len())?;
                 let message = format!("invalid option '{}'", String::from_utf8_lossy(other));
-                return Err(Error::Argument(0, message));
+                return Err(Error::BadArgument(0, message));
             }
         },
     };

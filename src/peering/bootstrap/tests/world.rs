@@ -122,9 +122,9 @@ impl World {
     }
 
     fn is_connected(&self, ends: [usize; 2]) -> bool {
-        let is_there =
+        let is_reachable =
             |it: &Machine| !it.is_paused && !it.is_cut_off && !matches!(it.process, Process::Down);
-        ends.iter().all(|&at| is_there(&self.machines[at]))
+        ends.iter().all(|&at| is_reachable(&self.machines[at]))
     }
 
     fn run(&mut self, millis: u64) {
@@ -158,10 +158,10 @@ impl World {
             Process::Running(peering) => return peering.tick(now),
             Process::Starting(bootstrap) => bootstrap.tick(now),
         };
-        let ask = |(address, hello): (String, PeerHello)| {
+        let inquire = |(address, hello): (String, PeerHello)| {
             (hello.wanted_node, self.handshake([at, node_index(&address)], &hello), address)
         };
-        let replies: Vec<_> = inquiries.into_iter().map(ask).collect();
+        let replies: Vec<_> = inquiries.into_iter().map(inquire).collect();
         let Process::Starting(bootstrap) = &mut self.machines[at].process else { unreachable!() };
         for (node, reply, address) in replies {
             bootstrap.handle_reply(now, node, &address, reply.ok_or_else(String::new));
@@ -280,10 +280,10 @@ impl World {
             machine.reachable_for =
                 Micros(if is_reachable { machine.reachable_for.0 + TIME_STEP.0 } else { 0 });
             machine.was_out_of_reach |= !is_reachable;
-            let is_astray =
+            let in_wrong_cluster =
                 machine.directory.as_ref().is_some_and(|it| it.cluster != first && it.is_founder);
             let may_be_unnoticed = machine.reachable_for <= DIAL_INTERVAL_MAX;
-            assert!(!is_astray || may_be_unnoticed, "a second cluster serves");
+            assert!(!in_wrong_cluster || may_be_unnoticed, "a second cluster serves");
         }
         let is_refounded = |it: &Directory| it.cluster == first && it.is_founder && !it.is_original;
         let begins_again = |it: &Machine| it.directory.as_ref().is_some_and(is_refounded);
@@ -354,9 +354,9 @@ impl World {
         }
         for _ in 0..3 {
             for at in 0..NODES {
-                let is_astray =
+                let in_wrong_cluster =
                     |it: &Directory| !it.is_founder && Some(it.cluster) != self.original_cluster;
-                if self.machines[at].directory.as_ref().is_some_and(is_astray) {
+                if self.machines[at].directory.as_ref().is_some_and(in_wrong_cluster) {
                     self.wipe(at);
                 } else if matches!(self.machines[at].process, Process::Down) {
                     self.machines[at].directory.take_if(|it| it.has_rival);

@@ -11,7 +11,7 @@ use fastrand::Rng;
 use sunstar_base::{ClusterId, ClusterVersion, NodeId};
 
 use super::*;
-use crate::{BackupName, Criteria, StoredBackup};
+use crate::{BackupFilter, BackupName, StoredBackup};
 
 const NODE_IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const FILES_PER_BACKUP: u64 = 3;
@@ -100,8 +100,8 @@ impl World {
 
     fn set_schedule(&mut self, place: &str, keep: u32, keep_s: u32) {
         let to = format!("{}/{place}", if self.storage == Storage::Bucket { "s3://b" } else { "" });
-        let goes_on = self.catalogue.schedule.as_ref().is_some_and(|it| it.to == to);
-        self.schedule_number += u64::from(!goes_on);
+        let is_continued = self.catalogue.schedule.as_ref().is_some_and(|it| it.to == to);
+        self.schedule_number += u64::from(!is_continued);
         let schedule = Schedule { to, every_s: 1, keep, keep_s, since_ms: 0 };
         self.apply(&CatalogueChange::Schedule(Some(schedule)));
     }
@@ -115,13 +115,14 @@ impl World {
         for entry in &self.catalogue.backups {
             let run = self.backups.get_mut(&entry.location).expect("it was named");
             run.listed_at.get_or_insert((self.now_ms, self.schedule_number));
-            run.was_complete |= entry.stage() == Stage::Complete;
+            run.was_complete |= entry.stage() == BackupStage::Complete;
         }
         self.check_listed_are_intact();
     }
 
     fn check_listed_are_intact(&self) {
-        for entry in self.catalogue.backups.iter().filter(|it| it.stage() == Stage::Complete) {
+        for entry in self.catalogue.backups.iter().filter(|it| it.stage() == BackupStage::Complete)
+        {
             let run = &self.backups[&entry.location];
             assert!(run.is_intact() || run.is_damaged, "seed {}: {entry:?} is {run:?}", self.seed);
         }
@@ -132,14 +133,17 @@ impl World {
             return Ok(());
         }
         let doubts_directory = self.has_faults && self.rng.bool();
-        let tasks =
-            Tasks { back_up: takes.then(String::new), doubts_directory, ..Tasks::default() };
+        let tasks = NodeTasks {
+            back_up: takes.then(String::new),
+            doubts_directory,
+            ..NodeTasks::default()
+        };
         let result = self.run_tasks(node, &tasks);
         self.busy_nodes.remove(&node);
         result
     }
 
-    fn run_tasks(&mut self, node: NodeId, tasks: &Tasks) -> Result<(), BackupFailure> {
+    fn run_tasks(&mut self, node: NodeId, tasks: &NodeTasks) -> Result<(), BackupFailure> {
         let restore_changes_seen = self.restore_changes;
         let mut worker =
             Worker { restore_changes_seen, world: self, node, is_dead: false, losses_seen: None };
@@ -212,10 +216,11 @@ impl World {
         let stored: Vec<_> = present.into_iter().map(stored).collect();
         let (earlier, seed) = (self.restore_source.clone(), self.seed);
         let resumed_backup = earlier.as_ref().map(|it| self.backups[it].id);
-        let query = Criteria { source: None, target_cluster: Some(OWN_CLUSTER), resumed_backup };
+        let query =
+            BackupFilter { source: None, target_cluster: Some(OWN_CLUSTER), resumed_backup };
         let candidates = query.candidates(&stored).unwrap_or_else(|_| {
             self.events.insert("is one of two clusters'".to_owned());
-            Criteria { source: Some(OWN_CLUSTER), ..query }.candidates(&stored).unwrap()
+            BackupFilter { source: Some(OWN_CLUSTER), ..query }.candidates(&stored).unwrap()
         });
         let is_whole = |it: &String| {
             self.backups[it].is_intact() && self.backups[it].parts_on(0) == FILES_PER_BACKUP
@@ -407,10 +412,10 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
     }
 }
 
-fn world_with_backups(storage: Storage, keep: u32, takers: &[u64]) -> World {
+fn world_with_backups(storage: Storage, keep: u32, backup_nodes: &[u64]) -> World {
     let mut world = World::new(0, storage, ClusterVersion::NEWEST);
     world.set_schedule("a", keep, 0);
-    for &node in takers {
+    for &node in backup_nodes {
         world.run_node(NodeId(node), true).unwrap();
     }
     world
@@ -422,7 +427,8 @@ fn an_unmounted_share_gets_no_backup_and_keeps_its_entries() {
     let (before, node) = (world.catalogue.clone(), NodeId(2));
     world.unmounted_nodes.extend(NODE_IDS);
     assert!(world.run_node(NodeId(1), true).unwrap_err().misses_backups);
-    let tasks = Tasks { back_up: Some(String::new()), doubts_directory: true, ..Tasks::default() };
+    let tasks =
+        NodeTasks { back_up: Some(String::new()), doubts_directory: true, ..NodeTasks::default() };
     assert!(!world.run_tasks(node, &tasks).unwrap_err().misses_backups);
     assert_eq!((&world.catalogue, world.backups.len()), (&before, 3));
     world.unmounted_nodes.clear();

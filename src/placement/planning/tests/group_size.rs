@@ -35,8 +35,8 @@ fn spreading_under_memory_pressure_uses_many_groups_and_cores() {
 fn a_single_group_is_split_only_with_an_explicit_size_limit() {
     let mut world = large_cluster(3, 60);
     assert_eq!((world.converge().len(), world.group_sizes().len()), (0, 1));
-    let told = world.supervisor.respond(NodeId(1), NodeId(1)).spreading.unwrap();
-    assert!(told.contains("a restart takes roughly 8 min"), "{told}");
+    let message = world.supervisor.respond(NodeId(1), NodeId(1)).spreading.unwrap();
+    assert!(message.contains("a restart takes roughly 8 min"), "{message}");
     set_size_limit(&mut world, 20 << 30);
     assert_eq!(world.converge().len(), 1);
     assert!(world.group_sizes().values().all(|bytes| (10 << 30..=20 << 30).contains(bytes)));

@@ -14,7 +14,7 @@ impl World {
         }
         world.set_policy(Overrides::for_new_cluster(true)).unwrap();
         let (master, settled_groups) = (&world.master, &BTreeSet::new());
-        let view = View { master, version: world.version, leader: NodeId(1), settled_groups };
+        let view = MasterView { master, version: world.version, leader: NodeId(1), settled_groups };
         let command = world.supervisor.layout_command(Time(0), view, Layout::New).unwrap();
         world.apply(&command).unwrap();
         world
@@ -26,12 +26,12 @@ impl World {
         world
     }
 
-    fn drain(&mut self, id: u64) -> Result<(), Violation> {
+    fn drain(&mut self, id: u64) -> Result<(), SafetyViolation> {
         self.submit(Command::Drain(NodeId(id)))
     }
 
     /// Submits an operator's command. If it is accepted, applies it and checks the result.
-    fn submit(&mut self, command: Command) -> Result<(), Violation> {
+    fn submit(&mut self, command: Command) -> Result<(), SafetyViolation> {
         self.request(&Request {
             command,
             time: self.now(),
@@ -40,11 +40,12 @@ impl World {
         })
     }
 
-    fn request(&mut self, request: &Request) -> Result<(), Violation> {
+    fn request(&mut self, request: &Request) -> Result<(), SafetyViolation> {
         let command = loop {
             let (now, down) = (self.now(), &self.down_since.keys().copied().collect());
             let (master, settled_groups) = (&self.master, &BTreeSet::new());
-            let view = View { master, version: self.version, leader: NodeId(1), settled_groups };
+            let view =
+                MasterView { master, version: self.version, leader: NodeId(1), settled_groups };
             match self.supervisor.admit(now, view, down, request) {
                 Verdict::Admitted(command) => break command,
                 Verdict::Refused(violation) => return Err(violation),
@@ -71,7 +72,7 @@ impl World {
         Ok(())
     }
 
-    fn add_node(&mut self, id: u64, mebibytes: u64, zone: &str) -> Result<(), Violation> {
+    fn add_node(&mut self, id: u64, mebibytes: u64, zone: &str) -> Result<(), SafetyViolation> {
         let (command, memory) =
             (Command::AddNodeIn(node_info(id), zone.to_owned()), mebibytes << 20);
         self.start(id, zone);
@@ -132,8 +133,11 @@ fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
         world.fill_percent = 199;
         assert_eq!((world.converge(), world.owner_count()), (vec![], 1), "{founders} founders");
         assert_eq!(world.map().groups[0].preferred_leader, leader);
-        let said = world.supervisor.respond(NodeId(0), NodeId(1)).spreading.unwrap();
-        assert!(said.contains("over half of its memory") && said.ends_with("uses 50%."), "{said}");
+        let message = world.supervisor.respond(NodeId(0), NodeId(1)).spreading.unwrap();
+        assert!(
+            message.contains("over half of its memory") && message.ends_with("uses 50%."),
+            "{message}"
+        );
 
         world.fill_percent = 210;
         world.run(4);
@@ -227,7 +231,7 @@ fn an_oversized_change_is_rejected_unless_forced() {
         assert!(world.owner_count() > 1, "no group has room for all keys");
         assert!(matches!(
             world.submit(Command::Undrain(NodeId(5))).and_then(|()| world.submit(set_replicas(5))),
-            Err(Violation::TooFull { .. })
+            Err(SafetyViolation::TooFull { .. })
         ));
         let command = set_replicas(5);
         world
@@ -287,13 +291,13 @@ fn a_command_uses_sizes_reported_after_its_arrival() {
     world.fill_percent = 10;
     world.run(10);
     world.fill_percent = 100;
-    assert!(matches!(world.drain(1), Err(Violation::TooFull { node: NodeId(4), .. })));
+    assert!(matches!(world.drain(1), Err(SafetyViolation::TooFull { node: NodeId(4), .. })));
     world.supervisor = Supervisor::default();
     world.unreported_groups.insert(GroupId(1));
     assert!(world.drain(1).is_err(), "a new leader hears it from the followers");
     world.kill([1, 2, 3]);
     world.supervisor = Supervisor::default();
-    assert_eq!(world.drain(1), Err(Violation::UnknownSize(GroupId(1))));
+    assert_eq!(world.drain(1), Err(SafetyViolation::UnknownSize(GroupId(1))));
 }
 
 #[test]
@@ -301,15 +305,15 @@ fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
     let mut world = World::converged_with_memory(&[4_096; 5]);
     world.set_maintenance(4, true);
     world.kill([5]);
-    assert!(matches!(world.drain(1), Err(Violation::Down { node: NodeId(5), .. })));
+    assert!(matches!(world.drain(1), Err(SafetyViolation::Down { node: NodeId(5), .. })));
     world.down_since.clear();
     world.drain(1).unwrap();
     assert_eq!(world.members(1), [2, 3, 5]);
-    assert!(matches!(world.drain(2), Err(Violation::InMaintenance { node: NodeId(4), .. })));
+    assert!(matches!(world.drain(2), Err(SafetyViolation::InMaintenance { node: NodeId(4), .. })));
 
     let mut world = World::new_converged(6, 3);
     world.set_maintenance(2, true);
-    assert!(matches!(world.drain(1), Err(Violation::ZoneLoss { .. })));
+    assert!(matches!(world.drain(1), Err(SafetyViolation::ZoneLoss { .. })));
     world.set_maintenance(2, false);
     world.kill([1, 2]);
     for id in [1, 2] {
@@ -320,7 +324,7 @@ fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
 
 #[test]
 fn the_plan_announces_only_feasible_replacements() {
-    let said = |mebibytes: &[u64], dead: &[u64]| {
+    let plan_text = |mebibytes: &[u64], dead: &[u64]| {
         let mut world = World::converged_with_memory(mebibytes);
         for &id in dead {
             world.kill([id]);
@@ -329,12 +333,12 @@ fn the_plan_announces_only_feasible_replacements() {
         world.waits()
     };
     let join = "no other node has room for a replica; let one join";
-    let no_spare = said(&[4_096; 3], &[3]);
+    let no_spare = plan_text(&[4_096; 3], &[3]);
     assert_eq!(no_spare, format!("n3 is down, and cannot be replaced in g0,g1,g2,g3: {join}"));
-    let small_spare = said(&[4_096, 4_096, 4_096, 512], &[3]);
+    let small_spare = plan_text(&[4_096, 4_096, 4_096, 512], &[3]);
     assert!(small_spare.ends_with(&format!("min, but not in g1: {join}")));
-    assert!(said(&[4_096; 4], &[3]).ends_with(" min"));
-    assert!(said(&[4_096; 7], &[4, 5]).contains("it has no majority"));
+    assert!(plan_text(&[4_096; 4], &[3]).ends_with(" min"));
+    assert!(plan_text(&[4_096; 7], &[4, 5]).contains("it has no majority"));
 }
 
 /// Creates seven nodes with all keys on the first three, and kills two spares. Returns the groups without a majority.
@@ -343,18 +347,18 @@ fn world_with_dead_spares() -> (World, Vec<GroupId>) {
     world.kill([4, 5]);
     world.run(10);
     let groups = world.map().groups.iter();
-    let stranded: Vec<_> =
+    let quorumless: Vec<_> =
         groups.filter(|it| world.live_members(it).len() < 2).map(|it| it.id).collect();
-    assert_ne!(stranded, []);
-    (world, stranded)
+    assert_ne!(quorumless, []);
+    (world, quorumless)
 }
 
 #[test]
 fn keys_spread_around_idle_groups_that_have_no_majority() {
     for is_asked in [false, true] {
-        let (mut world, stranded) = world_with_dead_spares();
-        let by_hand = Command::Move { slots: vec![Slot::default()], to: stranded[0] };
-        assert_eq!(world.submit(by_hand), Err(Violation::NoMajority(stranded[0])));
+        let (mut world, quorumless) = world_with_dead_spares();
+        let by_hand = Command::Move { slots: vec![Slot::default()], to: quorumless[0] };
+        assert_eq!(world.submit(by_hand), Err(SafetyViolation::NoMajority(quorumless[0])));
         for _ in 0..2 {
             if is_asked {
                 world.submit(Command::Arrange(Layout::Spread)).unwrap();
@@ -364,7 +368,7 @@ fn keys_spread_around_idle_groups_that_have_no_majority() {
             }
             let owners = world.map().owning_groups();
             assert!(owners.len() > 1, "{owners:?}");
-            assert!(!owners.iter().any(|it| stranded.contains(it)), "{owners:?}");
+            assert!(!owners.iter().any(|it| quorumless.contains(it)), "{owners:?}");
         }
     }
 }
@@ -376,7 +380,7 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
     world.supervisor = Supervisor::default();
     world.run(10);
     let command = Command::Arrange(Layout::Pinned);
-    assert!(matches!(world.submit(command.clone()), Err(Violation::UnknownSize(_))));
+    assert!(matches!(world.submit(command.clone()), Err(SafetyViolation::UnknownSize(_))));
     world
         .request(&Request { command, time: world.now(), is_forced: true, new_node_memory: None })
         .unwrap();
@@ -385,11 +389,11 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
 
 #[test]
 fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
-    let (mut world, stranded) = world_with_dead_spares();
+    let (mut world, quorumless) = world_with_dead_spares();
     world.set_policy(Overrides { replace_after_s: Some(1), ..Overrides::default() }).unwrap();
     world.run(20);
     let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
-    for command in world.master.successors(&stranded, &up) {
+    for command in world.master.successors(&quorumless, &up) {
         world.apply(&command).unwrap();
     }
     world.run(4);
@@ -441,11 +445,11 @@ fn a_loading_group_does_not_count_as_empty() {
     let command = Command::Drain(NodeId(1));
     let request = Request { command, time: Time(0), is_forced: false, new_node_memory: None };
     let (master, settled_groups) = (&world.master, &BTreeSet::new());
-    let view = View { master, version: world.version, leader: NodeId(1), settled_groups };
+    let view = MasterView { master, version: world.version, leader: NodeId(1), settled_groups };
     let now = world.now();
     assert_eq!(world.supervisor.admit(now, view, &BTreeSet::new(), &request), Verdict::Deferred);
     world.reports.values_mut().for_each(|state| state.partial.clear());
-    assert!(matches!(world.request(&request), Err(Violation::TooFull { .. })));
+    assert!(matches!(world.request(&request), Err(SafetyViolation::TooFull { .. })));
 }
 
 /// Applies a random operator command or fault. Fails if the safety check rejects the command.
@@ -453,7 +457,7 @@ fn apply_random_event(
     world: &mut World,
     random: &mut fastrand::Rng,
     zones: u64,
-) -> Result<(), Violation> {
+) -> Result<(), SafetyViolation> {
     let map = world.map().clone();
     let (id, group) =
         (random.choice(&map.nodes).unwrap().id, random.choice(&map.groups).unwrap().id);

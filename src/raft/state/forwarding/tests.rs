@@ -33,9 +33,11 @@ fn request_ids_are_tracked_per_sender_restart() {
     assert!(forwarding.record_if_new(NodeId(1), later_run | 3));
     assert!(forwarding.record_if_new(NodeId(1), 3), "numbers may begin lower in the next life");
     assert!(forwarding.record_if_new(NodeId(2), 3));
-    let again = [(1, later_run | 3), (1, 3), (2, 3)];
+    let duplicates = [(1, later_run | 3), (1, 3), (2, 3)];
     assert!(
-        again.into_iter().all(|(node, request)| !forwarding.record_if_new(NodeId(node), request))
+        duplicates
+            .into_iter()
+            .all(|(node, request)| !forwarding.record_if_new(NodeId(node), request))
     );
 }
 
@@ -58,13 +60,13 @@ fn a_response_matches_one_request_to_its_leader() {
     let first = forwarding.add_pending(NodeId(2), waiter(1), Time(5));
     let second = forwarding.add_pending(NodeId(3), waiter(2), Time(6));
     assert_eq!(forwarding.deadline(), Time(5));
-    assert_eq!(forwarding.take(NodeId(2), first).map(|w| w.context), Some(1));
-    assert!(forwarding.take(NodeId(2), first).is_none(), "twice");
+    assert_eq!(forwarding.take_waiter(NodeId(2), first).map(|w| w.context), Some(1));
+    assert!(forwarding.take_waiter(NodeId(2), first).is_none(), "twice");
     let mut output = Output::default();
     forwarding.reset(NodeId(2), &mut output);
     forwarding.expire(Time(5), &mut output);
     assert!(output.outcomes.is_empty());
     forwarding.reset(NodeId(3), &mut output);
     assert_eq!(output.outcomes, [(2, Outcome::Unknown)]);
-    assert!(forwarding.take(NodeId(3), second).is_none());
+    assert!(forwarding.take_waiter(NodeId(3), second).is_none());
 }

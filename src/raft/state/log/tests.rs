@@ -3,7 +3,7 @@ use sunstar_base::Bytes;
 use super::*;
 use crate::EntryKind;
 
-/// A log after a snapshot at `base`, with entries of these terms.
+/// Builds a log with a snapshot at `base`, followed by one entry for each term in `terms`.
 fn log_with_terms(base: u64, terms: &[u64]) -> Log {
     let snapshot = snapshot_at(base, terms.first().copied().unwrap_or(1).min(1));
     let entries = (1..).zip(terms).map(|(offset, &term)| entry(base + offset, term, "x"));
@@ -55,17 +55,21 @@ fn last_possible_match_agrees_with_a_linear_search() {
 #[test]
 fn a_read_is_bounded_but_never_empty() {
     let log = log_with_terms(0, &[1; 5]);
-    let one = ENTRY_OVERHEAD_BYTES + 1;
+    let entry_cost = ENTRY_OVERHEAD_BYTES + 1;
     let mut entries = Vec::new();
-    assert_eq!(log.read(Index(2), 0, 0, &mut entries), one);
+    assert_eq!(log.read_entries(Index(2), 0, 0, &mut entries), entry_cost);
     assert_eq!(entry_indexes(&entries), [2]);
-    assert_eq!(log.read(Index(3), one - 1, 9, &mut entries), 0, "it is not empty any more");
-    assert_eq!(log.read(Index(3), usize::MAX, 1, &mut entries), 0, "one is enough");
-    assert_eq!(log.read(Index(3), 2 * one, 9, &mut entries), 2 * one);
+    assert_eq!(
+        log.read_entries(Index(3), entry_cost - 1, 9, &mut entries),
+        0,
+        "it is not empty any more"
+    );
+    assert_eq!(log.read_entries(Index(3), usize::MAX, 1, &mut entries), 0, "one is enough");
+    assert_eq!(log.read_entries(Index(3), 2 * entry_cost, 9, &mut entries), 2 * entry_cost);
     assert_eq!(entry_indexes(&entries), [2, 3, 4]);
     entries.clear();
-    assert_eq!(log.read(Index(2), usize::MAX, 3, &mut entries), 3 * one);
-    assert_eq!(log.read(Index(6), usize::MAX, 9, &mut Vec::new()), 0);
+    assert_eq!(log.read_entries(Index(2), usize::MAX, 3, &mut entries), 3 * entry_cost);
+    assert_eq!(log.read_entries(Index(6), usize::MAX, 9, &mut Vec::new()), 0);
 }
 
 #[test]
@@ -87,18 +91,18 @@ fn unapplied_entries_are_bounded_in_bytes() {
     let two = 2 * (ENTRY_OVERHEAD_BYTES + 1);
     let mut output = Output::default();
     log.commit_to(Index(5));
-    let mut handed_out = |log: &mut Log, bytes_max| {
+    let mut emit = |log: &mut Log, bytes_max| {
         log.emit_committed(bytes_max, &mut output);
         log.check_invariants();
         entry_indexes(&std::mem::take(&mut output.committed))
     };
-    assert_eq!(handed_out(&mut log, two), [1, 2]);
-    assert_eq!(handed_out(&mut log, two), [0; 0], "nothing is applied yet");
+    assert_eq!(emit(&mut log, two), [1, 2]);
+    assert_eq!(emit(&mut log, two), [0; 0], "nothing is applied yet");
     assert!(log.applied_to(Index(1)) && !log.applied_to(Index(1)));
-    assert_eq!(handed_out(&mut log, two), [3]);
-    assert_eq!(handed_out(&mut log, 0), [0; 0]);
+    assert_eq!(emit(&mut log, two), [3]);
+    assert_eq!(emit(&mut log, 0), [0; 0]);
     assert!(log.applied_to(Index(3)));
-    assert_eq!(handed_out(&mut log, 0), [4], "one at least");
+    assert_eq!(emit(&mut log, 0), [4], "one at least");
     assert!(!log.applied_to(Index(2)), "an old completion is no news");
 }
 

@@ -38,13 +38,13 @@ fn only_one_probe_is_in_flight() {
 #[test]
 fn stale_and_duplicate_rejections_are_ignored() {
     let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
-    assert!(progress.reject(Index(9), Index(4)));
+    assert!(progress.handle_rejection(Index(9), Index(4)));
     assert_eq!(progress.next_index, Index(5));
-    assert!(!progress.reject(Index(9), Index(1)), "a duplicate");
+    assert!(!progress.handle_rejection(Index(9), Index(1)), "a duplicate");
     progress.acknowledge(Time(0), Index(4), Index(0));
-    assert!(!progress.reject(Index(4), Index(1)), "of what is acknowledged");
+    assert!(!progress.handle_rejection(Index(4), Index(1)), "of what is acknowledged");
     progress.append_sent(Time(0), Index(9), 1);
-    assert!(progress.reject(Index(9), Index(0)));
+    assert!(progress.handle_rejection(Index(9), Index(0)));
     assert_eq!(progress.next_index, Index(5), "not below what is acknowledged");
     assert!(progress.is_probing());
 }
@@ -85,7 +85,10 @@ fn a_heartbeat_response_reveals_lost_appends() {
 fn the_snapshot_state_ends_once_appends_can_resume() {
     let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
     progress.become_snapshot(Time(0));
-    assert!(!progress.may_send(&config_with_window(9, 9)) && !progress.reject(Index(9), Index(2)));
+    assert!(
+        !progress.may_send(&config_with_window(9, 9))
+            && !progress.handle_rejection(Index(9), Index(2))
+    );
     progress.acknowledge(Time(0), Index(6), Index(8));
     assert!(progress.awaits_snapshot(), "entry 7 is forgotten");
     progress.acknowledge(Time(0), Index(8), Index(8));
@@ -131,6 +134,6 @@ fn heartbeats_are_due_after_silence_in_either_direction() {
     progress.last_contact = Time(250);
     progress.append_sent(Time(250), Index(8), 1);
     assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(260), "a read waits for it");
-    progress.round_acknowledged = 1;
+    progress.acked_read_round = 1;
     assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(350));
 }

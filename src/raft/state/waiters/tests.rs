@@ -4,10 +4,10 @@ use super::*;
 
 const NOT_LEADER: Refusal = Refusal::NotLeader { leader: Some(NodeId(2)) };
 
-/// Waiters for the entries `term/index`, each with the index as its context.
-fn waiters_at(wait_for: WaitFor, places: &[(u64, u64)]) -> Waiters {
+/// Builds one waiter for each `(term, index)` pair, with the index as its context.
+fn waiters_at(wait_for: WaitFor, positions: &[(u64, u64)]) -> Waiters {
     let mut waiters = Waiters::default();
-    for &(term, index) in places {
+    for &(term, index) in positions {
         let waiter = Waiter::new(index, wait_for);
         waiters.push(AppendedProposal { term: Term(term), index: Index(index), waiter }, Time(9));
     }
@@ -69,7 +69,7 @@ fn committed_waiters_survive_a_timeout_until_applied() {
     let mut waiters = waiters_at(WaitFor::Applied, &[(1, 1), (1, 2), (1, 3)]);
     assert_eq!(resolve(&mut waiters, &[0, 1, 1]), []);
     let mut output = Output::default();
-    waiters.abandon(&mut output);
+    waiters.resolve_as_unknown(&mut output);
     waiters.complete_applied(Index(1), &mut output);
     waiters.complete_applied(Index(1), &mut output);
     assert_eq!(output.outcomes, [(3, Outcome::Unknown), done_outcome(1, 1)]);

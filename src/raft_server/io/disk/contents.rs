@@ -24,12 +24,12 @@ pub(super) struct LogContents {
     logs: BTreeMap<GroupId, CachedLog>,
     /// The bytes that the entries of all logs take in batches.
     live_entry_bytes: u64,
-    /// The bytes of the largest entry so far, which may have to be copied.
+    /// The size of the largest entry so far, which may have to be rewritten to free its segment.
     entry_bytes_max: u64,
     /// Logs whose trim waits until the records before it are durable. Otherwise a crash could keep the trim and lose
     /// those records, and entries that they replace would seem to follow the snapshot.
     pending_trims: Vec<GroupId>,
-    pending_copies: VecDeque<PendingCopy>,
+    pending_copies: VecDeque<PendingRewrite>,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ struct CachedLog {
 }
 
 /// A log whose entries from `next_index` to `last_index` must still be rewritten to free old segments.
-struct PendingCopy {
+struct PendingRewrite {
     log: GroupId,
     next_index: Index,
     last_index: Index,
@@ -128,10 +128,10 @@ impl LogContents {
                 wal.stage_entry(log, encode_entry(&entry));
                 entries.push(entry);
             }
-            Record::Doubt(doubt) => {
-                stored_log.doubt = doubt;
-                match doubt {
-                    Some(doubt) => wal.stage_data_loss(log, encode_data_loss(doubt)),
+            Record::Doubt(loss) => {
+                stored_log.doubt = loss;
+                match loss {
+                    Some(loss) => wal.stage_data_loss(log, encode_data_loss(loss)),
                     None => wal.stage_loss_repaired(log),
                 }
             }
@@ -203,7 +203,8 @@ impl LogContents {
             let entries = self.logs.get(&log).map_or(&[][..], |held| &held.stored_log.entries);
             match entries.first().zip(entries.last()) {
                 Some((first, last)) if first.index <= holder.last => {
-                    let copy = PendingCopy { log, next_index: first.index, last_index: last.index };
+                    let copy =
+                        PendingRewrite { log, next_index: first.index, last_index: last.index };
                     self.pending_copies.push_back(copy);
                 }
                 // The segment is pinned only by rewritten entries that were trimmed before a restart, so repeat the trim.
@@ -231,8 +232,8 @@ pub(super) fn encode_entry(entry: &Entry) -> EntryRecord {
     EntryRecord { term, index, timestamp, kind, payload: payload.clone() }
 }
 
-fn encode_data_loss(doubt: Doubt) -> LossRecord {
-    let kind = match doubt {
+fn encode_data_loss(loss: Doubt) -> LossRecord {
+    let kind = match loss {
         Doubt::Entries => LossRecord::LOST_ENTRIES,
         Doubt::Votes => LossRecord::LOST_VOTES,
         Doubt::Blank => LossRecord::LOST_ALL,

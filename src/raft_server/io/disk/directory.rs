@@ -32,9 +32,9 @@ pub(super) struct DirectoryListing {
     /// The segment files, sorted by id.
     pub segments: Vec<SegmentId>,
     /// Files that an earlier process did not finish.
-    pub temporaries: Vec<PathBuf>,
+    pub temp_files: Vec<PathBuf>,
     /// The sorted names of files that do not belong to the storage.
-    pub foreign: Vec<String>,
+    pub foreign_files: Vec<String>,
 }
 
 impl Directory {
@@ -105,7 +105,7 @@ impl Directory {
                 name == MARKER_FILE || is_snapshot(name) || parse_segment_name(name).is_some()
             };
             if name.strip_suffix(TEMP_SUFFIX).is_some_and(is_ours) {
-                listing.temporaries.push(entry.path());
+                listing.temp_files.push(entry.path());
             } else if let Some(segment) = parse_segment_name(&name) {
                 listing.segments.push(segment);
             } else if is_snapshot(&name) {
@@ -115,11 +115,11 @@ impl Directory {
             } else if name == EndMark::FILE_NAME {
                 listing.has_end_mark = true;
             } else if name != "lost+found" {
-                listing.foreign.push(name);
+                listing.foreign_files.push(name);
             }
         }
         listing.segments.sort_unstable();
-        listing.foreign.sort_unstable();
+        listing.foreign_files.sort_unstable();
         Ok(listing)
     }
 

@@ -108,10 +108,10 @@ impl Journal {
     ) {
         // One idle timer serves many writes: on expiry it is rearmed if a write happened meanwhile. An idle log has none.
         let mut timer = self.wal.needs_closing_batch().then(|| sleep(self.options.idle_delay));
-        let (mut has_written, mut review) = (false, None);
+        let (mut has_written, mut poll_timer) = (false, None);
         loop {
-            if review.is_none() && self.write_status.is_ok() && self.spares.is_busy() {
-                review = Some(sleep(SPARE_POLL_INTERVAL));
+            if poll_timer.is_none() && self.write_status.is_ok() && self.spares.is_busy() {
+                poll_timer = Some(sleep(SPARE_POLL_INTERVAL));
             }
             let event = poll_fn(|context| match outcomes.poll_next(context) {
                 Poll::Ready(Some(outcome)) => Poll::Ready(JournalEvent::SnapshotFinished(outcome)),
@@ -119,7 +119,9 @@ impl Journal {
                     Poll::Ready(JournalEvent::Request(request))
                 }
                 _ if poll_expired(&mut timer, context) => Poll::Ready(JournalEvent::IdleTimer),
-                _ if poll_expired(&mut review, context) => Poll::Ready(JournalEvent::PollSpares),
+                _ if poll_expired(&mut poll_timer, context) => {
+                    Poll::Ready(JournalEvent::PollSpares)
+                }
                 _ => Poll::Pending,
             })
             .await;

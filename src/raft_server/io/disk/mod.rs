@@ -44,7 +44,7 @@ use sunstar_base::{GroupId, NodeId};
 use self::directory::Directory;
 use self::journal::{Journal, Reply, Request};
 use self::options::Options;
-use self::snapshot::Snapshots;
+use self::snapshot::SnapshotFiles;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
 use super::runtime::{spawn, watch_executor};
 use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
@@ -63,7 +63,7 @@ pub struct DiskStorage {
     /// The locked directory. The journal and the worker threads share it only while they work.
     directory: Arc<Directory>,
     journal: mpsc::UnboundedSender<Request>,
-    snapshots: Snapshots,
+    snapshots: SnapshotFiles,
     /// Whether the disk is full. Updated by the journal task.
     is_full: Rc<Cell<bool>>,
 }
@@ -88,7 +88,7 @@ impl DiskStorage {
         let found = recovery::recover(&files, path, node, options).await?;
         let directory = Arc::clone(&found.directory);
         let ((journal, requests), (reporter, outcomes)) = (mpsc::unbounded(), mpsc::unbounded());
-        let snapshots = Snapshots::new(&directory, files, found.marker.identity(), reporter);
+        let snapshots = SnapshotFiles::new(&directory, files, found.marker.identity(), reporter);
         let is_full = Rc::default();
         spawn(Journal::open(found, options, Rc::clone(&is_full)).await?.serve(requests, outcomes))
             .detach();

@@ -16,7 +16,7 @@ pub(super) struct Options {
     /// Whether to try direct I/O.
     pub is_direct: bool,
     /// A hook that runs before each segment is created. Tests make it fail to simulate a full disk.
-    pub check_room: fn(&Path) -> std::io::Result<()>,
+    pub check_space: fn(&Path) -> std::io::Result<()>,
 }
 
 impl Default for Options {
@@ -26,7 +26,7 @@ impl Default for Options {
             idle_delay: Duration::from_millis(100),
             lock_timeout: Duration::from_secs(1),
             is_direct: true,
-            check_room: |_| Ok(()),
+            check_space: |_| Ok(()),
         }
     }
 }

@@ -89,9 +89,9 @@ fn check_empty(directory: &Directory, listing: &DirectoryListing) -> Result<(), 
     if listing.has_snapshots || listing.has_end_mark || !listing.segments.is_empty() {
         return Err(damaged_error(&directory.marker_path(), "it is missing"));
     }
-    let cause = match listing.foreign.first() {
+    let cause = match listing.foreign_files.first() {
         None => return Ok(()),
-        Some(_) if listing.foreign.iter().any(|name| name == "superblock") => {
+        Some(_) if listing.foreign_files.iter().any(|name| name == "superblock") => {
             "it is the data directory of a Sunstar server".to_owned()
         }
         Some(name) => format!("it holds other files, such as {name:?}"),
@@ -211,7 +211,7 @@ fn clean_up_after_crash(
     listing: DirectoryListing,
     mut marker: MarkerFile,
 ) -> Result<MarkerFile, StorageError> {
-    for path in &listing.temporaries {
+    for path in &listing.temp_files {
         directory.remove(path)?;
     }
     // A process that was killed may have renamed a file without making that durable.

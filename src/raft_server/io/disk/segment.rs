@@ -21,10 +21,10 @@ use crate::parts::StorageError;
 pub(super) struct Segment {
     pub id: SegmentId,
     path: PathBuf,
-    file: Handle,
+    file: SegmentFile,
 }
 
-enum Handle {
+enum SegmentFile {
     Direct(DmaFile),
     Buffered(BufferedFile),
     /// The file and the worker thread that writes it on the `epoll` backend. The thread holds the file only per write.
@@ -41,7 +41,7 @@ impl Segment {
         let opened = if is_on_epoll() {
             let (worker, path) = (Worker::start("raft-log", ())?, path.clone());
             let opened = worker.run(move |()| open_blocking(&path, wants_direct)).await;
-            opened.map(|file| Handle::Blocking(file.into(), worker))
+            opened.map(|file| SegmentFile::Blocking(file.into(), worker))
         } else {
             open_segment_file(&path, wants_direct).await
         };
@@ -55,9 +55,9 @@ impl Segment {
             fcntl_getfl(file).is_ok_and(|flags| flags.contains(OFlags::DIRECT))
         };
         match &self.file {
-            Handle::Direct(file) => has_flag(file.as_fd()),
-            Handle::Buffered(_) => false,
-            Handle::Blocking(file, _) => has_flag(file.as_fd()),
+            SegmentFile::Direct(file) => has_flag(file.as_fd()),
+            SegmentFile::Buffered(_) => false,
+            SegmentFile::Blocking(file, _) => has_flag(file.as_fd()),
         }
     }
 
@@ -69,15 +69,17 @@ impl Segment {
     ) -> Result<(), StorageError> {
         let length = bytes.len();
         let written = match &self.file {
-            Handle::Direct(file) => {
+            SegmentFile::Direct(file) => {
                 let mut buffer = file.alloc_dma_buffer(length);
                 buffer.as_bytes_mut().copy_from_slice(&bytes);
                 file.write_at(buffer, offset).await.map_err(io::Error::from)
             }
-            Handle::Buffered(file) => file.write_at(bytes, offset).await.map_err(io::Error::from),
-            Handle::Blocking(file, worker) => {
+            SegmentFile::Buffered(file) => {
+                file.write_at(bytes, offset).await.map_err(io::Error::from)
+            }
+            SegmentFile::Blocking(file, worker) => {
                 let (file, locked) = (Arc::clone(file), Arc::clone(directory));
-                // The directory stays locked during the write, even if the executor ends meanwhile.
+                // Move the directory lock into the job, so that it is held during the write even if the executor ends.
                 let write = move |(): &mut ()| {
                     let _locked = locked;
                     write_aligned(&file, &bytes, offset)
@@ -85,7 +87,7 @@ impl Segment {
                 worker.run(write).await
             }
         };
-        if !matches!(self.file, Handle::Blocking(..)) {
+        if !matches!(self.file, SegmentFile::Blocking(..)) {
             record_io_poll();
         }
         let error = match written {
@@ -98,25 +100,25 @@ impl Segment {
 
     /// Closes the file now. Dropping would defer that to the executor's next iteration, which may never happen.
     pub(super) async fn close(self) {
-        // Every write was durable, so an error loses nothing.
+        // Ignore an error on close, because every write is already durable.
         _ = match self.file {
-            Handle::Direct(file) => file.close().await,
-            Handle::Buffered(file) => file.close().await,
-            Handle::Blocking(..) => Ok(()),
+            SegmentFile::Direct(file) => file.close().await,
+            SegmentFile::Buffered(file) => file.close().await,
+            SegmentFile::Blocking(..) => Ok(()),
         };
     }
 }
 
-async fn open_segment_file(path: &Path, wants_direct: bool) -> io::Result<Handle> {
+async fn open_segment_file(path: &Path, wants_direct: bool) -> io::Result<SegmentFile> {
     let mut options = OpenOptions::new();
     options.write(true).custom_flags(libc::O_DSYNC);
     if wants_direct {
         match options.dma_open(path).await.map_err(io::Error::from) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
-            opened => return opened.map(Handle::Direct),
+            opened => return opened.map(SegmentFile::Direct),
         }
     }
-    Ok(Handle::Buffered(options.buffered_open(path).await?))
+    Ok(SegmentFile::Buffered(options.buffered_open(path).await?))
 }
 
 fn open_blocking(path: &Path, wants_direct: bool) -> io::Result<File> {

@@ -29,11 +29,11 @@ const BYTES_PER_READ: usize = 512 << 10;
 #[derive(Clone, Copy)]
 pub(super) enum SnapshotOutcome {
     Committed,
-    /// The disk had no room for this many bytes.
+    /// The disk had no space for a snapshot of this many bytes.
     NoRoom(u64),
 }
 
-pub(super) struct Snapshots {
+pub(super) struct SnapshotFiles {
     outcome_sender: UnboundedSender<SnapshotOutcome>,
     directory: Weak<Directory>,
     worker: Worker<()>,
@@ -41,7 +41,7 @@ pub(super) struct Snapshots {
     next_temp_id: Cell<u64>,
 }
 
-impl Snapshots {
+impl SnapshotFiles {
     pub(super) fn new(
         directory: &Arc<Directory>,
         worker: Worker<()>,
@@ -305,7 +305,7 @@ impl fmt::Debug for DiskSnapshotReader {
     }
 }
 
-/// Makes the file durable, and frees its pages: a snapshot is seldom read.
+/// Syncs the file and evicts it from the page cache, because a snapshot is seldom read.
 fn sync_and_drop_cache(file: &File) -> io::Result<()> {
     file.sync_data()?;
     _ = fadvise(file, 0, None, Advice::DontNeed);

@@ -83,8 +83,8 @@ impl SpareSegments {
 
     /// Hands a finished segment file to the log, and starts creating the next one if needed. Does not wait.
     pub(super) fn replenish(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        if let Some(making) = &mut self.creating
-            && let Some(result) = making.result_receiver.try_recv().expect("no job panics")
+        if let Some(pending) = &mut self.creating
+            && let Some(result) = pending.result_receiver.try_recv().expect("no job panics")
         {
             // Ignore a failure, because the log does not need the file yet and will request it again.
             _ = self.finish_creation(wal, result);
@@ -97,12 +97,12 @@ impl SpareSegments {
             false
         });
         self.start_creation(wal, directory, ZEROING_PAUSE);
-        if let Some(making) = self.creating.as_ref().filter(|_| self.reserve.is_nearly_full(wal)) {
-            _ = making.stop_zeroing.send(());
+        if let Some(pending) = self.creating.as_ref().filter(|_| self.reserve.is_nearly_full(wal)) {
+            _ = pending.stop_zeroing.send(());
         }
     }
 
-    /// Whether [`Self::replenish`] will have work even if nothing is written.
+    /// Whether a segment creation, deletion or retry is pending, which [`Self::replenish`] must poll even when idle.
     pub(super) fn is_busy(&self) -> bool {
         self.creating.is_some() || !self.removals.is_empty() || self.reserve.retry_at().is_some()
     }
@@ -114,8 +114,8 @@ impl SpareSegments {
         directory: &Arc<Directory>,
     ) -> Result<(), StorageError> {
         self.start_creation(wal, directory, ZEROING_PAUSE);
-        let Some(making) = &self.creating else { return Ok(()) };
-        _ = making.stop_zeroing.send(());
+        let Some(pending) = &self.creating else { return Ok(()) };
+        _ = pending.stop_zeroing.send(());
         self.await_creation(wal)
             .await
             .or_else(|error| if is_out_of_space(&error) { Ok(()) } else { Err(error) })
@@ -163,12 +163,12 @@ impl SpareSegments {
     ) {
         self.creating = None;
         let directory = Arc::clone(directory);
-        let noted = self.worker.run(move |marker| {
+        let stored = self.worker.run(move |marker| {
             let Some(end) = end else { return Ok(()) };
             marker.closed_at = end;
             marker.store(&directory)
         });
-        if let Err(error) = noted.await {
+        if let Err(error) = stored.await {
             tracing::warn!("the log is closed, but its end is not noted: {error}");
         }
     }
@@ -178,20 +178,21 @@ impl SpareSegments {
         self.reserve.segments_to_create(wal, SystemClock.now(), &mut wanted);
         let Some(segment) = wanted.pop() else { return };
         assert!(wanted.is_empty() && self.creating.is_none(), "one file is made at a time");
-        let ((hurry, stop_zeroing), directory) = (mpsc::channel(), Arc::clone(directory));
+        let ((stop_sender, stop_zeroing), directory) = (mpsc::channel(), Arc::clone(directory));
         let pace = ZeroingPace { pause, stop_zeroing };
-        let check_room = self.options.check_room;
+        let check_space = self.options.check_space;
         let result_receiver = self.worker.queue_job(move |marker| {
-            check_room(directory.path())
+            check_space(directory.path())
                 .map_err(io_error("create", &directory.segment_path(segment)))?;
             create_segment_file(&directory, marker, segment, &pace)
         });
-        self.creating = Some(PendingSegment { segment, stop_zeroing: hurry, result_receiver });
+        self.creating =
+            Some(PendingSegment { segment, stop_zeroing: stop_sender, result_receiver });
     }
 
     async fn await_creation(&mut self, wal: &mut Log) -> Result<(), StorageError> {
-        let making = self.creating.as_mut().expect("a file was ordered");
-        let result = (&mut making.result_receiver).await.expect("no job panics");
+        let pending = self.creating.as_mut().expect("a file was ordered");
+        let result = (&mut pending.result_receiver).await.expect("no job panics");
         self.finish_creation(wal, result)
     }
 
@@ -213,7 +214,7 @@ impl SpareSegments {
         result
     }
 
-    /// Removes all but [`SPARES_KEPT`] of `unused` spares.
+    /// Deletes the unused spare segments in excess of [`SPARES_KEPT`].
     fn discard_surplus(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
         let segments: Vec<_> = (SPARES_KEPT..unused).map_while(|_| wal.discard_spare()).collect();
         self.remove(directory, segments);
@@ -262,7 +263,7 @@ fn create_segment_file(
     marker.store(directory)
 }
 
-/// Removes spare segments, or returns them if the disk has no room for a marker without them.
+/// Deletes spare segments. Returns them undeleted if the disk is too full to update the marker file's list.
 fn remove_segment_files(
     directory: &Directory,
     marker: &mut MarkerFile,

@@ -71,8 +71,8 @@ impl TestNode {
     }
 }
 
-fn group_config<'a>(sites: impl IntoIterator<Item = &'a TestNode>) -> GroupConfig {
-    let members = sites.into_iter().map(|site| (site.node, site.port.address));
+fn group_config<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> GroupConfig {
+    let members = nodes.into_iter().map(|node| (node.node, node.port.address));
     GroupConfig::new(GroupId(1), Members::new(members))
 }
 
@@ -86,9 +86,9 @@ fn read_machine_state(server: &Handle<AppendMachine>) -> Vec<u8> {
 
 #[test]
 fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart() {
-    let sites = [1, 2, 3].map(TestNode::new);
-    let group = group_config(&sites);
-    let servers = sites.each_ref().map(|site| site.spawn(&group));
+    let nodes = [1, 2, 3].map(TestNode::new);
+    let group = group_config(&nodes);
+    let servers = nodes.each_ref().map(|node| node.spawn(&group));
     for server in &servers {
         server.ready().wait().unwrap();
     }
@@ -110,8 +110,8 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
         }
     });
     answers.sort_unstable();
-    let (places, mut expected): (Vec<usize>, Vec<u8>) = answers.into_iter().unzip();
-    assert!(places.into_iter().eq(1..=120));
+    let (lengths, mut expected): (Vec<usize>, Vec<u8>) = answers.into_iter().unzip();
+    assert!(lengths.into_iter().eq(1..=120));
     for server in &servers {
         assert_eq!(read_machine_state(server), expected);
     }
@@ -122,7 +122,7 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
     servers[1..].iter().for_each(stop_host);
     assert!(matches!(servers[1].submit([0]).wait(), Err(Error::Rejected(Reason::Stopped))));
 
-    let servers = sites.each_ref().map(|site| site.spawn(&group));
+    let servers = nodes.each_ref().map(|node| node.spawn(&group));
     for server in &servers {
         assert_eq!(read_machine_state(server), expected);
     }
@@ -132,10 +132,10 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
 #[test]
 fn hosts_on_both_backends_form_a_group_and_swap_backends() {
     use IoBackend::{Auto, Epoll};
-    let sites = [1, 2].map(TestNode::new);
-    let (group, mut expected) = (group_config(&sites), Vec::<u8>::new());
+    let nodes = [1, 2].map(TestNode::new);
+    let (group, mut expected) = (group_config(&nodes), Vec::<u8>::new());
     for backends in [[Epoll, Auto], [Auto, Epoll]] {
-        let servers = [0, 1].map(|it| sites[it].spawn_on(backends[it], &group));
+        let servers = [0, 1].map(|it| nodes[it].spawn_on(backends[it], &group));
         for (byte, server) in (1..).zip(&servers) {
             server.ready().wait().unwrap();
             assert!(read_machine_state(server) == expected);
@@ -154,20 +154,20 @@ fn hosts_on_both_backends_form_a_group_and_swap_backends() {
 #[test]
 fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
     use std::io::{Read, Write};
-    let sites = [1, 2].map(TestNode::new);
-    let authority = sunstar_test_authority::Authority::new(sites[0].temp_dir.path(), "ca");
+    let nodes = [1, 2].map(TestNode::new);
+    let authority = sunstar_test_authority::Authority::new(nodes[0].temp_dir.path(), "ca");
     let own = authority.issue("own", &["127.0.0.1"]);
     let tls = TlsConfig::from_pem_files(&own, &own, &authority.file).unwrap();
     let servers =
-        [(&sites[0], IoBackend::Auto), (&sites[1], IoBackend::Epoll)].map(|(site, backend)| {
-            let io = IoConfig { backend, tls: Some(tls.clone()), ..site.io_config() };
-            let host = HostHandle::spawn(site.config(), io).unwrap();
-            host.start(group_config(&sites), AppendMachine::default).wait().unwrap()
+        [(&nodes[0], IoBackend::Auto), (&nodes[1], IoBackend::Epoll)].map(|(node, backend)| {
+            let io = IoConfig { backend, tls: Some(tls.clone()), ..node.io_config() };
+            let host = HostHandle::spawn(node.config(), io).unwrap();
+            host.start(group_config(&nodes), AppendMachine::default).wait().unwrap()
         });
     servers[0].submit("secret").wait().unwrap();
     assert_eq!(read_machine_state(&servers[1]), b"secret");
     let (mut plain, mut answer) =
-        (std::net::TcpStream::connect(sites[0].port.address).unwrap(), [0]);
+        (std::net::TcpStream::connect(nodes[0].port.address).unwrap(), [0]);
     plain.write_all(b"SUNSRAFT").unwrap();
     plain.read_exact(&mut answer).unwrap();
     assert_eq!(answer, [21]);
@@ -176,9 +176,9 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
 
 /// Stops a host once its end mark covers `command`. Leaves its files as a kill would have, but with zeros in the log
 /// from that command on.
-fn kill_and_zero_from(site: &TestNode, server: &Handle<AppendMachine>, command: &[u8]) {
+fn kill_and_zero_from(node: &TestNode, server: &Handle<AppendMachine>, command: &[u8]) {
     let files = ["segment-0.log", "log-end", "raft-host"];
-    let [segment, mark, marker] = files.map(|name| site.io_config().directory.join(name));
+    let [segment, mark, marker] = files.map(|name| node.io_config().directory.join(name));
     let mut log = fs::read(&segment).unwrap();
     let at = log.windows(command.len()).position(|it| it == command).unwrap() / BLOCK * BLOCK;
     let kept = SegmentView::parse(SegmentId(0), &log[..at]).batches.len() as u64;
@@ -194,9 +194,9 @@ fn kill_and_zero_from(site: &TestNode, server: &Handle<AppendMachine>, command: 
 
 #[test]
 fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
-    let sites = [1, 2, 3].map(TestNode::new);
-    let group = group_config(&sites);
-    let servers = sites.each_ref().map(|site| site.spawn(&group));
+    let nodes = [1, 2, 3].map(TestNode::new);
+    let group = group_config(&nodes);
+    let servers = nodes.each_ref().map(|node| node.spawn(&group));
     for server in &servers {
         server.submit("all").wait().unwrap();
         server.ready().wait().unwrap();
@@ -206,13 +206,13 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
         servers[0].submit(format!("command-{number}")).wait().unwrap();
     }
     let expected = read_machine_state(&servers[0]);
-    kill_and_zero_from(&sites[2], &servers[2], b"command-20");
+    kill_and_zero_from(&nodes[2], &servers[2], b"command-20");
     stop_host(&servers[0]);
 
-    let error = HostHandle::spawn(sites[2].config(), sites[2].io_config()).unwrap_err().to_string();
+    let error = HostHandle::spawn(nodes[2].config(), nodes[2].io_config()).unwrap_err().to_string();
     assert!(error.contains("`log-end` says") && error.contains("start it empty"), "{error}");
-    fs::remove_dir_all(sites[2].io_config().directory).unwrap();
-    let servers = [2, 1, 0].map(|at| sites[at].spawn(&group));
+    fs::remove_dir_all(nodes[2].io_config().directory).unwrap();
+    let servers = [2, 1, 0].map(|at| nodes[at].spawn(&group));
     for server in &servers {
         assert_eq!(read_machine_state(server), expected);
     }
@@ -221,42 +221,42 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
 
 #[test]
 fn a_sole_host_starts_after_tail_loss_if_its_mark_is_deleted() {
-    let site = TestNode::new(1);
-    let server = site.spawn(&group_config([&site]));
+    let node = TestNode::new(1);
+    let server = node.spawn(&group_config([&node]));
     for command in ["kept", "lost command"] {
         server.submit(command).wait().unwrap();
     }
-    kill_and_zero_from(&site, &server, b"lost command");
-    HostHandle::spawn(site.config(), site.io_config()).unwrap_err();
-    fs::remove_file(site.io_config().directory.join("log-end")).unwrap();
-    let server = site.spawn(&group_config([&site]));
+    kill_and_zero_from(&node, &server, b"lost command");
+    HostHandle::spawn(node.config(), node.io_config()).unwrap_err();
+    fs::remove_file(node.io_config().directory.join("log-end")).unwrap();
+    let server = node.spawn(&group_config([&node]));
     assert_eq!(read_machine_state(&server), b"kept");
     stop_host(&server);
 }
 
 #[test]
 fn a_host_in_the_callers_executor_frees_its_port_and_directory_when_it_stops() {
-    let site = TestNode::new(1);
+    let node = TestNode::new(1);
     run_test(async {
         for round in 1..=3 {
-            let host = Host::open(site.config(), site.io_config()).await.unwrap();
-            let server = host.start(group_config([&site]), AppendMachine::default).await.unwrap();
+            let host = Host::open(node.config(), node.io_config()).await.unwrap();
+            let server = host.start(group_config([&node]), AppendMachine::default).await.unwrap();
             assert_eq!(server.submit([0]).await.unwrap(), round);
             host.stop().await.unwrap();
-            TcpListener::bind(site.port.address).unwrap();
+            TcpListener::bind(node.port.address).unwrap();
         }
     });
 }
 
 #[test]
 fn a_wrong_setting_creates_nothing() {
-    let site = TestNode::new(1);
+    let node = TestNode::new(1);
     let refused = |change: fn(&mut HostConfig, &mut IoConfig), remedy: &str| {
-        let (mut config, mut io) = (site.config(), site.io_config());
+        let (mut config, mut io) = (node.config(), node.io_config());
         change(&mut config, &mut io);
         let error = HostHandle::spawn(config, io).unwrap_err();
         assert!(error.to_string().contains(remedy), "{error}");
-        assert!(!site.io_config().directory.exists());
+        assert!(!node.io_config().directory.exists());
     };
     refused(|config, _| config.node = NodeId(0), "count from 1");
     refused(|config, _| config.address = "127.0.0.1".into(), "must be a host and a port");
@@ -277,28 +277,28 @@ fn a_directory_in_use_is_refused_and_leaves_the_port_free() {
 
 #[test]
 fn a_spawned_host_honours_thread_name_cpu_and_listen_address() {
-    let (site, elsewhere) = (TestNode::new(7), ReservedPort::new());
+    let (node, elsewhere) = (TestNode::new(7), ReservedPort::new());
     let allowed = sched_getaffinity(None).unwrap();
     let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| allowed.is_set(cpu)).unwrap();
     let io = IoConfig {
         cpu: Some(cpu),
         listen: Some(elsewhere.address.to_string()),
-        ..site.io_config()
+        ..node.io_config()
     };
-    let host = HostHandle::spawn(site.config(), io).unwrap();
-    let server = host.start(group_config([&site]), AppendMachine::default).wait().unwrap();
+    let host = HostHandle::spawn(node.config(), io).unwrap();
+    let server = host.start(group_config([&node]), AppendMachine::default).wait().unwrap();
     let seen = server.read_stale(|_| (thread::current(), sched_getaffinity(None).unwrap()));
     let (thread, cpus) = seen.wait().unwrap();
     assert_eq!((thread.name(), cpus.count(), cpus.is_set(cpu)), (Some("raft-host-7"), 1, true));
-    TcpListener::bind(site.port.address).unwrap();
+    TcpListener::bind(node.port.address).unwrap();
     TcpListener::bind(elsewhere.address).unwrap_err();
     host.stop().wait().unwrap();
 }
 
 #[test]
 fn a_panic_of_the_state_machine_ends_the_host_and_answers_its_callers() {
-    let site = TestNode::new(1);
-    let server = site.spawn(&group_config([&site]));
+    let node = TestNode::new(1);
+    let server = node.spawn(&group_config([&node]));
     assert!(server.submit("panic").wait().unwrap_err().is_unknown());
     server.read_barrier().wait().unwrap_err();
 }

@@ -8,8 +8,8 @@ const LABEL_BYTES_MAX: usize = 63;
 
 /// Checks that `address` is `host:port`, without resolving it. The error says what is wrong, and gives the expected form.
 pub(super) fn check_syntax(address: &str) -> Result<(), String> {
-    check_host_and_port(address).map_err(|flaw| {
-        format!("{flaw}: it must be a host and a port, such as db1:7000, 10.0.0.1:7000 or [fd00::1]:7000")
+    check_host_and_port(address).map_err(|problem| {
+        format!("{problem}: it must be a host and a port, such as db1:7000, 10.0.0.1:7000 or [fd00::1]:7000")
     })
 }
 
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn each_refusal_names_the_flaw() {
-        for (flaw, addresses) in [
+        for (problem, addresses) in [
             ("no port", "|db1|7000|[::1]"),
             ("1 to 65535", "db1:|db1:0|db1:65536|db1:+7|db1:http|db1:7,"),
             ("white space", " db1:7|db1:7\n|db 1:7"),
@@ -88,7 +88,7 @@ mod tests {
         ] {
             for address in addresses.split('|') {
                 let error = TcpTransport::check_address(&address.into()).unwrap_err();
-                assert!(error.contains(flaw), "{address:?}: {error}");
+                assert!(error.contains(problem), "{address:?}: {error}");
             }
         }
     }

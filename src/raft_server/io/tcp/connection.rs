@@ -20,17 +20,17 @@ pub(super) struct Connection {
     /// The peer's greeting, once received.
     pub peer: OnceCell<Greeting>,
     /// The number of one-second sweeps since the socket connected.
-    pub age: Cell<u32>,
+    pub age_secs: Cell<u32>,
     /// The number of one-second sweeps since data was last sent or received.
-    pub idle: Cell<u32>,
+    pub idle_secs: Cell<u32>,
     /// The number of one-second sweeps since this connection's certificates were replaced.
     #[cfg(feature = "tls")]
-    pub outdated: Cell<Option<u32>>,
+    pub stale_cert_secs: Cell<Option<u32>>,
     /// Whether the closing packet is queued or sent, after which no frames are routed to this connection.
-    pub has_said_goodbye: Cell<bool>,
-    pub has_heard_goodbye: Cell<bool>,
-    pub backlog: RefCell<SendQueue>,
-    /// Wakes the writing task, which sleeps while the backlog is empty.
+    pub goodbye_sent: Cell<bool>,
+    pub goodbye_received: Cell<bool>,
+    pub send_queue: RefCell<SendQueue>,
+    /// Wakes the writing task, which sleeps while the send queue is empty.
     writer_waker: Cell<Option<Waker>>,
     /// The reading and the writing task. Dropping them cancels them.
     tasks: RefCell<Vec<Task<()>>>,
@@ -57,16 +57,16 @@ impl Connection {
 
     /// Attaches the connected stream, and queues this host's greeting ahead of the pending frames.
     pub(super) fn attach(&self, channel: Channel, own: &Greeting) -> &Channel {
-        let mut backlog = self.backlog.borrow_mut();
+        let mut backlog = self.send_queue.borrow_mut();
         let frames = backlog.take();
         own.encode().into_iter().chain(frames).for_each(|packet| backlog.push(packet));
         self.channel.get_or_init(|| channel)
     }
 
-    /// Writes a packet at once if nothing waits before it. Leaves the rest, and any error, to the writing task.
+    /// Writes a packet at once if the send queue is empty. The writing task handles unwritten bytes and errors.
     pub(super) fn send(&self, packet: Packet) {
-        self.idle.set(0);
-        let mut backlog = self.backlog.borrow_mut();
+        self.idle_secs.set(0);
+        let mut backlog = self.send_queue.borrow_mut();
         let is_first = backlog.is_empty();
         backlog.push(packet);
         if let (true, Some(channel)) = (is_first, self.channel.get()) {
@@ -81,14 +81,14 @@ impl Connection {
     /// Writes queued packets to the socket. Completes once both sides have sent their closing packet.
     pub(super) fn poll_write(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let channel = self.channel.get().expect("the writing task begins after the dial");
-        let mut backlog = self.backlog.borrow_mut();
+        let mut backlog = self.send_queue.borrow_mut();
         while !backlog.is_empty() {
             let count = ready!(backlog.with_slices(|slices| channel.poll_write(context, slices)))?;
             // Count partial writes as activity, because on a slow link one frame can outlast the idle timeout.
-            self.idle.set(0);
+            self.idle_secs.set(0);
             backlog.advance(count);
         }
-        if self.has_said_goodbye.get() && self.has_heard_goodbye.get() {
+        if self.goodbye_sent.get() && self.goodbye_received.get() {
             return Poll::Ready(Ok(()));
         }
         self.writer_waker.set(Some(context.waker().clone()));

@@ -10,7 +10,7 @@ mod address;
 mod channel;
 mod connection;
 mod faults;
-mod links;
+mod pool;
 mod queues;
 mod socket;
 #[cfg(test)]
@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use self::links::{ConnectionPool, SWEEP_INTERVAL};
+use self::pool::{ConnectionPool, SWEEP_INTERVAL};
 use self::socket::ListeningPort;
 use self::wire::Greeting;
 use super::clock::SystemClock;
-use super::refusal::os_error;
+use super::os_error::os_error;
 use super::runtime::{Task, spawn, watch_executor};
 use super::timers::sleep;
 #[cfg(feature = "tls")]
@@ -123,7 +123,7 @@ impl Transport for TcpTransport {
         for _ in 0..CLOSE_WAIT_MILLIS {
             // Sleep at least once, so that an already completed accept delivers its socket instead of leaking it.
             sleep(Duration::from_millis(1)).await;
-            if self.links.connections.borrow().iter().all(|it| it.backlog.borrow().is_empty()) {
+            if self.links.connections.borrow().iter().all(|it| it.send_queue.borrow().is_empty()) {
                 break;
             }
         }
@@ -148,7 +148,7 @@ impl fmt::Debug for TcpTransport {
 fn build_greeting(advertised: &Address) -> Result<Greeting, Error> {
     advertised.check()?;
     check_port(advertised.as_str(), "the host's address")?;
-    Ok(Greeting { life: SystemClock.seed(), address: advertised.clone() })
+    Ok(Greeting { boot_id: SystemClock.seed(), address: advertised.clone() })
 }
 
 fn check_port(address: &str, what: &str) -> Result<(), Error> {

@@ -58,7 +58,7 @@ impl SendQueue {
     pub(super) fn with_slices<T>(&self, write: impl FnOnce(&[IoSlice<'_>]) -> T) -> T {
         let mut slices = [IoSlice::new(&[]); 2 * PACKETS_PER_WRITE];
         for (pair, packet) in slices.as_chunks_mut().0.iter_mut().zip(&self.packets) {
-            *pair = [IoSlice::new(&packet.head), IoSlice::new(&packet.body)];
+            *pair = [IoSlice::new(&packet.header), IoSlice::new(&packet.body)];
         }
         let mut slices = &mut slices[..2 * self.packets.len().min(PACKETS_PER_WRITE)];
         IoSlice::advance_slices(&mut slices, self.written_bytes);

@@ -32,7 +32,7 @@ const BUFFER_LEN: usize = 64 << 10;
 /// A listening socket, which frees its port when it is dropped.
 pub(super) struct ListeningPort(net::TcpListener);
 
-/// The executor's copy of a [`ListeningPort`].
+/// A duplicate of a [`ListeningPort`]'s socket, registered with the executor to accept connections.
 pub(super) enum Listener {
     Glommio(TcpListener),
     Epoll(Async<net::TcpListener>),
@@ -64,7 +64,7 @@ impl ListeningPort {
         if ports.is_empty() { Err(failure) } else { Ok(ports) }
     }
 
-    /// Binds by std, which sets `SO_REUSEADDR`. glommio sets `SO_REUSEPORT`, which lets two hosts share a port.
+    /// Binds with `std`, which sets `SO_REUSEADDR`. glommio would set `SO_REUSEPORT`, letting two hosts share a port.
     async fn bind(address: SocketAddr) -> io::Result<Self> {
         for _ in 1..BIND_ATTEMPTS {
             match net::TcpListener::bind(address) {

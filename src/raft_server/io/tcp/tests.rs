@@ -9,7 +9,7 @@ use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 
 use super::faults::{Fault, FaultLog};
-use super::links::{GREETING_TIMEOUT_SECS, IDLE_TIMEOUT_SECS};
+use super::pool::{GREETING_TIMEOUT_SECS, IDLE_TIMEOUT_SECS};
 use super::queues::QUEUE_BYTES_MAX;
 use super::socket::Socket;
 use super::wire::{Packet, WireError};
@@ -52,8 +52,8 @@ impl Endpoint {
         assert_eq!(self.receive().await, Arrival::Frame(frame.to_vec()));
     }
 
-    async fn expect_disconnect(&mut self, of: &Address) {
-        assert_eq!(self.receive().await, Arrival::Disconnected(of.clone()));
+    async fn expect_disconnect(&mut self, peer: &Address) {
+        assert_eq!(self.receive().await, Arrival::Disconnected(peer.clone()));
     }
 
     fn connections(&self) -> usize {
@@ -86,9 +86,9 @@ async fn exchange_frames(a: &mut Endpoint, b: &mut Endpoint) {
 
 /// The bytes of a connection from `address` that carries `frame`.
 fn connection_bytes(address: &Address, frame: &[u8]) -> Vec<u8> {
-    let greeting = Greeting { life: 7, address: address.clone() }.encode();
+    let greeting = Greeting { boot_id: 7, address: address.clone() }.encode();
     let packets = greeting.into_iter().chain([Packet::frame(frame.to_vec())]);
-    packets.flat_map(|packet| [packet.head.to_vec(), packet.body].concat()).collect()
+    packets.flat_map(|packet| [packet.header.to_vec(), packet.body].concat()).collect()
 }
 
 /// Completes when the other end has closed or reset the connection.
@@ -218,7 +218,7 @@ fn closing_sends_what_is_queued() {
         exchange_frames(&mut a, &mut b).await;
         // Queue the frame without writing it, to simulate a full socket buffer.
         let connection = a.transport.links.connections.borrow()[0].clone();
-        connection.backlog.borrow_mut().push(Packet::frame(b"last".to_vec()));
+        connection.send_queue.borrow_mut().push(Packet::frame(b"last".to_vec()));
         connection.wake_writer();
         a.close().await;
         b.expect_frame(b"last").await;
@@ -246,11 +246,11 @@ fn foreign_clients_and_bad_frames_end_only_their_connection() {
 fn dialling_a_non_raft_server_reports_a_disconnect() {
     run_test(async {
         let mut a = Endpoint::new().await;
-        let stranger = Async::<TcpListener>::bind(([127, 0, 0, 1], 0)).unwrap();
-        let address = Address::from(stranger.get_ref().local_addr().unwrap());
+        let listener = Async::<TcpListener>::bind(([127, 0, 0, 1], 0)).unwrap();
+        let address = Address::from(listener.get_ref().local_addr().unwrap());
         for answer in [&b"-ERR unknown command\r\n"[..], b""] {
             a.send(&address, b"frame");
-            let mut stream = stranger.accept().await.unwrap().0;
+            let mut stream = listener.accept().await.unwrap().0;
             stream.read_exact(&mut [0]).await.unwrap();
             stream.write_all(answer).await.unwrap();
             a.sweep_timeouts(if answer.is_empty() { GREETING_TIMEOUT_SECS + 1 } else { 0 });
@@ -278,9 +278,9 @@ fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
         exchange_frames(&mut a, &mut b).await;
         let connection = a.transport.links.connections.borrow()[0].clone();
         for _ in 0..3 {
-            connection.backlog.borrow_mut().push(Packet::frame(b"queued long ago".to_vec()));
+            connection.send_queue.borrow_mut().push(Packet::frame(b"queued long ago".to_vec()));
             a.sweep_timeouts(IDLE_TIMEOUT_SECS / 2 + 1);
-            assert!(!connection.has_said_goodbye.get());
+            assert!(!connection.goodbye_sent.get());
             connection.wake_writer();
             b.expect_frame(b"queued long ago").await;
         }
@@ -338,11 +338,11 @@ fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
 #[test]
 fn the_log_names_each_kind_of_fault_once_for_each_peer() {
     let (mut log, own, peer) = (FaultLog::default(), "a:1".into(), "b:1".into());
-    let mut note = |fault: Fault, peer| log.log_once(&fault, &own, peer, "c:1");
-    assert!(note(WireError::BadMagic.into(), None));
-    assert!(!note(WireError::BadMagic.into(), None));
-    assert!(note(WireError::UnknownVersion(2).into(), None));
-    assert!(note(WireError::BadMagic.into(), Some(&peer)));
+    let mut log_once = |fault: Fault, peer| log.log_once(&fault, &own, peer, "c:1");
+    assert!(log_once(WireError::BadMagic.into(), None));
+    assert!(!log_once(WireError::BadMagic.into(), None));
+    assert!(log_once(WireError::UnknownVersion(2).into(), None));
+    assert!(log_once(WireError::BadMagic.into(), Some(&peer)));
     log.reset();
     assert!(log.log_once(&WireError::BadMagic.into(), &own, None, "c:1"));
 }

@@ -38,13 +38,13 @@ pub(super) enum WireError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Greeting {
     /// A random id for each start of the host, by which a peer recognizes dead connections from an earlier start.
-    pub life: u64,
+    pub boot_id: u64,
     pub address: Address,
 }
 
 /// A unit of data on a connection. The header is separate, so that a frame need not be copied.
 pub(super) struct Packet {
-    pub head: [u8; HEADER_BYTES],
+    pub header: [u8; HEADER_BYTES],
     pub body: Vec<u8>,
 }
 
@@ -76,18 +76,18 @@ enum DecodeStage {
 impl Greeting {
     /// Encodes the preamble and the greeting, which start every connection.
     pub(super) fn encode(&self) -> [Packet; 2] {
-        let mut head = [0; HEADER_BYTES];
-        head[..8].copy_from_slice(&MAGIC);
-        head[8..].copy_from_slice(&VERSION.to_le_bytes());
-        let body = [&self.life.to_le_bytes(), self.address.as_str().as_bytes()].concat();
-        [Packet { head, body: Vec::new() }, Packet::frame(body)]
+        let mut header = [0; HEADER_BYTES];
+        header[..8].copy_from_slice(&MAGIC);
+        header[8..].copy_from_slice(&VERSION.to_le_bytes());
+        let body = [&self.boot_id.to_le_bytes(), self.address.as_str().as_bytes()].concat();
+        [Packet { header, body: Vec::new() }, Packet::frame(body)]
     }
 
     fn decode(body: &[u8]) -> Option<Self> {
-        let (life, address) = body.split_first_chunk()?;
+        let (boot_id, address) = body.split_first_chunk()?;
         let address = Address::from(str::from_utf8(address).ok()?);
         address.check().ok()?;
-        Some(Self { life: u64::from_le_bytes(*life), address })
+        Some(Self { boot_id: u64::from_le_bytes(*boot_id), address })
     }
 }
 
@@ -102,13 +102,13 @@ impl Packet {
     }
 
     fn new(length: u32, body: Vec<u8>) -> Self {
-        let mut head = [0; HEADER_BYTES];
-        head[..4].copy_from_slice(&length.to_le_bytes());
-        head[4..8].copy_from_slice(&crc32c(&body).to_le_bytes());
+        let mut header = [0; HEADER_BYTES];
+        header[..4].copy_from_slice(&length.to_le_bytes());
+        header[4..8].copy_from_slice(&crc32c(&body).to_le_bytes());
         // The header has its own checksum, or a corrupt length would make the reader wait forever.
-        let checksum = crc32c(&head[..8]);
-        head[8..].copy_from_slice(&checksum.to_le_bytes());
-        Self { head, body }
+        let checksum = crc32c(&header[..8]);
+        header[8..].copy_from_slice(&checksum.to_le_bytes());
+        Self { header, body }
     }
 
     pub(super) fn size(&self) -> usize {
@@ -212,11 +212,11 @@ mod tests {
     use super::*;
 
     fn sample_greeting() -> Greeting {
-        Greeting { life: 0x0102, address: "a:1".into() }
+        Greeting { boot_id: 0x0102, address: "a:1".into() }
     }
 
     fn bytes_of(packets: impl IntoIterator<Item = Packet>) -> Vec<u8> {
-        packets.into_iter().flat_map(|it| [it.head.to_vec(), it.body].concat()).collect()
+        packets.into_iter().flat_map(|it| [it.header.to_vec(), it.body].concat()).collect()
     }
 
     fn sample_stream() -> Vec<u8> {
@@ -266,16 +266,16 @@ mod tests {
         assert_eq!(decode_in_chunks(&[22, 3], 1), Err(WireError::UnexpectedTls));
         assert_eq!(decode_in_chunks(b"G", 1), Err(WireError::BadMagic));
         assert_eq!(decode_in_chunks(b"SUNSRAFT\x02\0\0\0", 1), Err(WireError::UnknownVersion(2)));
-        let after = |sound: usize, packet| {
-            let packets = sample_greeting().encode().into_iter().take(sound).chain([packet]);
+        let after = |valid_len: usize, packet| {
+            let packets = sample_greeting().encode().into_iter().take(valid_len).chain([packet]);
             decode_in_chunks(&bytes_of(packets), 1)
         };
         for body in [&b"short"[..], b"12345678", b"12345678\xff"] {
             assert_eq!(after(1, Packet::frame(body.to_vec())), Err(WireError::BadGreeting));
         }
-        for (sound, max) in [(1, GREETING_BYTES_MAX), (2, FRAME_BYTES_MAX)] {
+        for (valid_len, max) in [(1, GREETING_BYTES_MAX), (2, FRAME_BYTES_MAX)] {
             let claim = Packet::new(u32::try_from(max + 1).unwrap(), Vec::new());
-            assert_eq!(after(sound, claim), Err(WireError::TooLarge { bytes: max + 1, max }));
+            assert_eq!(after(valid_len, claim), Err(WireError::TooLarge { bytes: max + 1, max }));
         }
     }
 

@@ -6,7 +6,7 @@ use sunstar_tls::{CertRequirements, NodeFiles, NodeTls, TlsError};
 
 use crate::api::error::Error;
 use crate::api::members::Address;
-use crate::io::refusal::os_error;
+use crate::io::os_error::os_error;
 
 /// Mutual TLS between hosts, for [`IoConfig::tls`](crate::IoConfig::tls) and
 /// [`TcpTransport::bind_tls`](crate::io::TcpTransport::bind_tls). `docs/raft-tls.md` is the manual.
@@ -50,8 +50,8 @@ impl TlsConfig {
     pub(super) fn load(&self, address: Option<&Address>) -> Result<NodeTls, Error> {
         let unusable = |error: TlsError| os_error(format!("cannot use TLS with {error}"));
         let node_addresses = address.iter().map(|it| it.as_str().to_owned()).collect();
-        let audience = CertRequirements { node_addresses, ..CertRequirements::default() };
-        let tls = NodeTls::load(&self.files, &audience).map_err(unusable)?;
+        let requirements = CertRequirements { node_addresses, ..CertRequirements::default() };
+        let tls = NodeTls::load(&self.files, &requirements).map_err(unusable)?;
         if tls.nonstandard_cert {
             let cause = "a host's certificate needs a subjectAltName, and both serverAuth and clientAuth in any \
                          extendedKeyUsage";

@@ -13,7 +13,7 @@ use super::config::TlsConfig;
 use super::session::Session;
 use crate::api::error::Error;
 use crate::api::members::Address;
-use crate::io::refusal::os_error;
+use crate::io::os_error::os_error;
 
 /// How often the certificate files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

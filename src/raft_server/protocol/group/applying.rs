@@ -6,16 +6,16 @@
 use sunstar_merge::{Content, Merged};
 use sunstar_raft::Configuration;
 
-use super::commands::Reply;
-use super::desk::Backlog;
+use super::commands::PendingReply;
+use super::pending_work::Backlog;
 use super::replica::Replica;
 use super::state::applying::PartialEntry;
 use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::protocol::context::Context;
-use crate::protocol::payload::{Commands, Payload};
+use crate::protocol::payload::{CommandIter, Payload};
 
-/// Election timeouts without a command, after which a machine on disk syncs.
+/// The number of idle election timeouts after which an on-disk state machine syncs.
 const IDLE_SYNC_ELECTION_TIMEOUTS: u64 = 3;
 
 impl Replica {
@@ -23,27 +23,27 @@ impl Replica {
     pub(super) fn apply(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
     ) -> Result<(), Reason> {
         if self.is_loading() {
             return Ok(());
         }
-        if self.applying.budget > 0
-            && let Some(begun) = self.applying.begun.take()
+        if self.applying.budget_bytes > 0
+            && let Some(partial) = self.applying.partial_entry.take()
         {
-            self.execute(context, begun)?;
+            self.execute(context, partial)?;
             // Stop at this entry boundary. Otherwise a slow machine might always pause mid-entry, starving reads and
             // snapshots.
-            self.applying.budget = 0;
+            self.applying.budget_bytes = 0;
         }
-        while self.applying.budget > 0
+        while self.applying.budget_bytes > 0
             && let Some(merged) = self.merge.take_merged(self.clock.read(context.now))
         {
-            self.apply_entry(context, desk, merged)?;
+            self.apply_entry(context, work, merged)?;
         }
         self.machine.commit()?;
         if !self.applying.is_mid_entry() {
-            desk.reads.answer(|lane, index| {
+            work.reads.answer_applied(|lane, index| {
                 matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
             });
         }
@@ -53,31 +53,35 @@ impl Replica {
     fn apply_entry(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         Merged { lane, entry, .. }: Merged,
     ) -> Result<(), Reason> {
-        self.applying.budget = self.applying.budget.saturating_sub(entry.cost());
+        self.applying.budget_bytes = self.applying.budget_bytes.saturating_sub(entry.cost());
         self.snapshots.count_applied(entry.cost());
         match entry.content {
             Content::Commands(payload) => {
                 if self.machine.stored().is_some() {
-                    self.snapshots.idle_at = context.after_timeouts(IDLE_SYNC_ELECTION_TIMEOUTS);
+                    self.snapshots.idle_sync_at =
+                        context.after_timeouts(IDLE_SYNC_ELECTION_TIMEOUTS);
                 }
                 let decoded = Payload::decode(&payload)?;
-                let mut replies = desk.commands.take_replies(context.now, &payload).into_iter();
+                let mut replies = work.commands.take_replies(context.now, &payload).into_iter();
                 match decoded {
                     Payload::Change(change) => {
                         self.apply_change(context, change, replies.next())?;
                     }
                     Payload::Commands(commands) => {
-                        let (rest, time) = (commands.remaining_bytes(), entry.timestamp);
-                        self.execute(context, PartialEntry { payload, rest, time, replies })?;
+                        let (remaining_bytes, time) = (commands.remaining_bytes(), entry.timestamp);
+                        self.execute(
+                            context,
+                            PartialEntry { payload, remaining_bytes, time, replies },
+                        )?;
                     }
                 }
             }
             Content::Configuration(bytes) => {
                 let merged = Configuration::decode(&bytes).expect("Raft has checked it");
-                self.lanes[lane.lane() as usize].merged = merged;
+                self.lanes[lane.lane() as usize].merged_config = merged;
                 self.steering.request_recheck();
             }
             Content::Nothing | Content::AddLane(_) | Content::RemoveLane(_) => {}
@@ -88,30 +92,30 @@ impl Replica {
     /// Executes at least one command, and saves the rest of the entry if the event-loop turn runs out of time.
     fn execute(&mut self, context: &Context, mut entry: PartialEntry) -> Result<(), Reason> {
         let mut result = Ok(());
-        let mut commands = Commands::from_payload_tail(&entry.payload, entry.rest);
+        let mut commands = CommandIter::from_payload_tail(&entry.payload, entry.remaining_bytes);
         for command in commands.by_ref() {
-            self.commands += 1;
+            self.applied_count += 1;
             let done = match entry.replies.next() {
-                Some(Reply::Output(done)) => Some(done),
+                Some(PendingReply::Output(done)) => Some(done),
                 Some(mut other) => {
                     other.answer_ordered();
                     None
                 }
                 None => None,
             };
-            let position = Position { index: self.commands, time: entry.time };
+            let position = Position { index: self.applied_count, time: entry.time };
             // Assign only on error: copying the large `Result` after each command would stall on the machine's memory
             // writes.
             if let Err(reason) = self.machine.apply(command, position, done) {
                 result = Err(reason);
             }
             if result.is_err() || context.is_turn_overdue() {
-                self.applying.budget = 0;
+                self.applying.budget_bytes = 0;
                 break;
             }
         }
-        entry.rest = commands.remaining_bytes();
-        self.applying.begun = Some(entry).filter(|entry| entry.rest > 0);
+        entry.remaining_bytes = commands.remaining_bytes();
+        self.applying.partial_entry = Some(entry).filter(|entry| entry.remaining_bytes > 0);
         result
     }
 }

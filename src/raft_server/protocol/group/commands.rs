@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Bytes, Index, Micros, Term, Time};
 
-use super::gather::BatchDelay;
+use super::batch_delay::BatchDelay;
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::Callback;
 use crate::protocol::context::Context;
@@ -34,7 +34,7 @@ const SENT_BYTES_MAX: usize = 16 << 20;
 pub(super) const CALL_OVERHEAD_BYTES: usize = 128;
 
 /// The pending response to one command.
-pub(crate) enum Reply {
+pub(crate) enum PendingReply {
     Output(OutputSender),
     /// A response that is sent as soon as the command's position in the merged order is final.
     WhenOrdered(Callback<()>),
@@ -42,7 +42,7 @@ pub(crate) enum Reply {
     Answered,
 }
 
-pub(super) struct Commands {
+pub(super) struct CommandQueue {
     proposer_id: u64,
     batch_count: u64,
     attempt_count: u64,
@@ -71,7 +71,7 @@ struct Batch {
     number: u64,
     payload: PayloadBuf,
     /// One pending response per command.
-    replies: Vec<Reply>,
+    replies: Vec<PendingReply>,
     has_enqueues: bool,
     /// The deadline of the batch's first command.
     deadline: Time,
@@ -88,7 +88,7 @@ struct SentBatch {
     is_untracked: bool,
 }
 
-impl Commands {
+impl CommandQueue {
     pub(super) fn new(proposer_id: u64) -> Self {
         Self {
             proposer_id,
@@ -129,7 +129,7 @@ impl Commands {
         self.expires_at
     }
 
-    pub(super) fn push(&mut self, context: &Context, command: &[u8], reply: Reply) {
+    pub(super) fn push(&mut self, context: &Context, command: &[u8], reply: PendingReply) {
         self.batch_delay.record_submit(context.now);
         // Join an existing batch only if its deadline is close to this command's, because the command inherits it.
         let earliest = context.request_deadline() - Micros(context.request_timeout.0 / 128);
@@ -149,7 +149,7 @@ impl Commands {
         };
         self.bytes -= batch.memory_cost();
         batch.payload.push(command);
-        batch.has_enqueues |= matches!(reply, Reply::WhenOrdered(_));
+        batch.has_enqueues |= matches!(reply, PendingReply::WhenOrdered(_));
         batch.replies.push(reply);
         self.bytes += batch.memory_cost();
     }
@@ -161,7 +161,7 @@ impl Commands {
         done: Callback<()>,
     ) {
         let mut batch = self.begin_batch(context, change);
-        batch.replies.push(Reply::Change(done));
+        batch.replies.push(PendingReply::Change(done));
         self.bytes += CALL_OVERHEAD_BYTES;
         self.unsent.insert(batch.number, batch);
     }
@@ -191,7 +191,7 @@ impl Commands {
         let (_, mut batch) = self.unsent.pop_first().expect("`next_payload` has found one");
         self.attempt_count += 1;
         self.last_batch_size = (batch.payload.len().min(BATCH_TARGET_BYTES), batch.replies.len());
-        let ticket = ProposalId { origin: self.proposer_id, attempt: self.attempt_count };
+        let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.attempt_count };
         let payload = Bytes::copy_of(batch.payload.with_id(ticket));
         self.sent_bytes += payload.len();
         self.sent.insert(
@@ -209,8 +209,9 @@ impl Commands {
 
     /// Fails a proposal that the leader denied and would deny again.
     pub(super) fn fail_denied(&mut self, ticket: ProposalId, reason: &Reason) {
-        let batch =
-            (ticket.origin == self.proposer_id).then(|| self.take_sent(ticket.attempt)).flatten();
+        let batch = (ticket.proposer_id == self.proposer_id)
+            .then(|| self.take_sent(ticket.attempt))
+            .flatten();
         for reply in batch.into_iter().flat_map(|batch| self.release_batch(batch)) {
             reply.fail(Error::Rejected(reason.clone()));
         }
@@ -275,7 +276,7 @@ impl Commands {
             let Some(sent) = self.sent.get_mut(attempt) else { return false };
             let is_fixed = sent.index.is_some_and(|index| index <= fixed_index(sent.lane));
             if is_fixed {
-                sent.batch.replies.iter_mut().for_each(Reply::answer_ordered);
+                sent.batch.replies.iter_mut().for_each(PendingReply::answer_ordered);
                 has_answered = true;
             }
             !is_fixed
@@ -284,7 +285,7 @@ impl Commands {
     }
 
     /// Takes the pending responses for an entry that is being applied. Empty for another member's entry.
-    pub(super) fn take_replies(&mut self, now: Time, payload: &[u8]) -> Vec<Reply> {
+    pub(super) fn take_replies(&mut self, now: Time, payload: &[u8]) -> Vec<PendingReply> {
         let Some(attempt) = self.own_attempt_number(payload) else { return Vec::new() };
         if let Some(sent) = self.sent.get(&attempt) {
             self.batch_delay.record_answers(now, sent.sent_at, sent.batch.replies.len());
@@ -329,16 +330,16 @@ impl Commands {
         self.fail_queued(|batch| batch.payload.holds_commands(), reason);
     }
 
-    fn fail_queued(&mut self, is_meant: impl Fn(&Batch) -> bool, reason: &Reason) {
-        for (_, batch) in self.unsent.extract_if(.., |_, it| is_meant(it)).collect::<Vec<_>>() {
+    fn fail_queued(&mut self, predicate: impl Fn(&Batch) -> bool, reason: &Reason) {
+        for (_, batch) in self.unsent.extract_if(.., |_, it| predicate(it)).collect::<Vec<_>>() {
             for reply in self.release_batch(batch) {
                 reply.fail(Error::Rejected(reason.clone()));
             }
         }
     }
 
-    fn fail_sent(&mut self, is_meant: impl Fn(&SentBatch) -> bool, reason: &Reason) {
-        for attempt in self.attempts_where(is_meant) {
+    fn fail_sent(&mut self, predicate: impl Fn(&SentBatch) -> bool, reason: &Reason) {
+        for attempt in self.attempts_where(predicate) {
             self.fail_as_unknown(attempt, reason);
         }
     }
@@ -350,13 +351,13 @@ impl Commands {
         }
     }
 
-    fn attempts_where(&self, is_meant: impl Fn(&SentBatch) -> bool) -> Vec<u64> {
-        self.sent.iter().filter(|(_, sent)| is_meant(sent)).map(|(&attempt, _)| attempt).collect()
+    fn attempts_where(&self, predicate: impl Fn(&SentBatch) -> bool) -> Vec<u64> {
+        self.sent.iter().filter(|(_, sent)| predicate(sent)).map(|(&attempt, _)| attempt).collect()
     }
 
     fn own_attempt_number(&self, payload: &[u8]) -> Option<u64> {
         ProposalId::from_payload(payload)
-            .filter(|it| it.origin == self.proposer_id)
+            .filter(|it| it.proposer_id == self.proposer_id)
             .map(|it| it.attempt)
     }
 
@@ -366,7 +367,7 @@ impl Commands {
         Some(batch)
     }
 
-    fn release_batch(&mut self, batch: Batch) -> Vec<Reply> {
+    fn release_batch(&mut self, batch: Batch) -> Vec<PendingReply> {
         self.bytes -= batch.memory_cost();
         batch.replies
     }
@@ -378,7 +379,7 @@ impl Batch {
     }
 }
 
-impl Reply {
+impl PendingReply {
     /// Answers the caller if it waits only for the command to be ordered.
     pub(super) fn answer_ordered(&mut self) {
         match std::mem::replace(self, Self::Answered) {

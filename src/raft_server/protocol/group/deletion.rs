@@ -4,15 +4,15 @@
 //! tombstone stays if the group has members beyond its founders: without it, empty founders would found the group again
 //! (`seeker`).
 
-use super::desk::Backlog;
+use super::pending_work::Backlog;
 use super::salvage::unapplied_entries;
 use crate::api::config::LANES_MAX;
 use crate::api::error::Reason;
 use crate::parts::StorageError;
 use crate::protocol::context::Context;
-use crate::protocol::image::{BodyKind, SnapshotHeader};
 use crate::protocol::jobs::{Job, JobResult, LoadedGroup};
 use crate::protocol::payload::Payload;
+use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
 
 pub(super) struct Deletion {
     /// Whether to keep the tombstone. Initially the caller's choice; cleared after loading if none is needed.
@@ -24,18 +24,18 @@ impl Deletion {
     pub(super) fn on_job_done(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         report: JobResult,
     ) -> Result<(), Reason> {
         match report {
             JobResult::Load(Ok(Some(loaded))) => {
                 let tombstone = tombstone_of(loaded);
-                let (founders, roster) = (&tombstone.charter.founding.members, &tombstone.roster);
+                let (founders, roster) = (&tombstone.founding.config.members, &tombstone.roster);
                 let could_found =
                     roster.is_imported() || founders.voters.contains_key(&context.node());
                 self.keeps_tombstone &=
                     could_found && roster.voters_not_in(founders).next().is_some();
-                desk.save_header(context, tombstone);
+                work.save_empty_snapshot(context, tombstone);
                 return Ok(());
             }
             // Continue if the data is missing or unreadable, because deletion is the way to recover from corruption.
@@ -50,32 +50,32 @@ impl Deletion {
             JobResult::RemoveSnapshot(removed) => return removed.and(Err(Reason::Stopped)),
             _ => unreachable!("a deletion has no other jobs"),
         }
-        desk.remove_logs(context, LANES_MAX);
-        desk.flush(context);
+        work.remove_logs(context, LANES_MAX);
+        work.flush_log(context);
         Ok(())
     }
 
     pub(super) fn after_logs_removed(
         &self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
     ) -> Result<(), Reason> {
         if self.keeps_tombstone {
             return Err(Reason::Stopped);
         }
-        desk.begin_job(context, |_| Job::RemoveSnapshot);
+        work.begin_job(context, |_| Job::RemoveSnapshot);
         Ok(())
     }
 }
 
 /// Builds a tombstone with the membership that results from all logged changes.
-fn tombstone_of((image, logs): LoadedGroup) -> SnapshotHeader {
-    let mut header = SnapshotHeader { contents: BodyKind::Tombstone, ..image.header };
+fn tombstone_of((snapshot, logs): LoadedGroup) -> SnapshotHeader {
+    let mut header = SnapshotHeader { contents: BodyKind::Tombstone, ..snapshot.header };
     for change in
         unapplied_entries(&header, logs).iter().filter_map(|it| Payload::decode_change(&it.payload))
     {
         // Ignore errors, because an invalid change leaves the membership unchanged.
-        _ = header.roster.apply(&change, header.charter.founding.lanes, |_| false);
+        _ = header.roster.apply(&change, header.founding.config.lanes, |_| false);
     }
     header
 }

@@ -1,9 +1,9 @@
-//! Begins the exports that callers have asked for.
+//! Starts the requested exports of a group's state.
 
 use sunstar_base::{Index, WallTime};
 
-use super::desk::Backlog;
 use super::lane::Lane;
+use super::pending_work::Backlog;
 use super::replica::Replica;
 use super::salvage::merge_entries;
 use crate::api::error::Reason;
@@ -16,7 +16,7 @@ impl Replica {
     pub(super) fn begin_exports(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
     ) -> Result<(), Reason> {
         while self.can_snapshot()
             && let Some(export) = self.snapshots.exports.pop()
@@ -25,11 +25,11 @@ impl Replica {
             let commands = header.state_command_count();
             let mut time =
                 header.cut.lanes.values().map(|point| point.timestamp).max().unwrap_or_default();
-            let mut entries = self.commands_after(commands, &mut time)?;
-            entries.retain(|_| export.has_log);
-            let front = ExportPreamble { commands, time, entries }.into_parts();
+            let mut unapplied = self.commands_after(commands, &mut time)?;
+            unapplied.retain(|_| export.includes_unapplied);
+            let front = ExportPreamble { commands, time, unapplied }.into_parts();
             let records = self.machine.snapshot(context.new_snapshot_id());
-            desk.begin_job(context, |wanted| Job::Export(export, front, records, wanted));
+            work.begin_job(context, |wanted| Job::Export(export, front, records, wanted));
         }
         Ok(())
     }
@@ -47,19 +47,19 @@ impl Replica {
                 .map_while(|index| raft.entry(Index(index)).cloned())
                 .collect::<Vec<_>>()
         };
-        let (mut index, mut entries) = (self.commands, Vec::new());
+        let (mut index, mut entries) = (self.applied_count, Vec::new());
         for entry in merge_entries(self.lanes.iter().flat_map(unapplied)) {
             let Payload::Commands(commands) = Payload::decode(&entry.payload)? else { continue };
-            let mut draft = PayloadBuf::for_commands();
+            let mut payload = PayloadBuf::for_commands();
             for command in commands {
                 index += 1;
                 if index > count {
-                    draft.push(command);
+                    payload.push(command);
                 } else {
                     *time = entry.timestamp;
                 }
             }
-            entries.extend((index > count).then(|| (entry.timestamp, draft.bytes().to_vec())));
+            entries.extend((index > count).then(|| (entry.timestamp, payload.bytes().to_vec())));
         }
         Ok(entries)
     }

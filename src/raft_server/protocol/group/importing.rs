@@ -10,39 +10,39 @@ use sunstar_base::{Bytes, Index, Term, WallTime};
 use sunstar_merge::{Cut, Point};
 use sunstar_raft::{Entry, EntryKind};
 
-use super::desk::Backlog;
+use super::pending_work::Backlog;
 use super::seeker::check_founder;
 use crate::api::config::InitialConfig;
 use crate::api::error::{ConfigError, Reason};
 use crate::api::members::Members;
 use crate::parts::Record;
 use crate::protocol::context::Context;
-use crate::protocol::export::{ExportPreamble, Import};
-use crate::protocol::image::{BodyKind, SnapshotHeader};
+use crate::protocol::export::{ExportPreamble, ImportRequest};
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::roster::{FoundingRecord, IMPORT_GENERATION, Roster};
+use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
 
 const SNAPSHOT_INDEX: Index = Index(1);
 const SNAPSHOT_TERM: Term = Term(1);
 
-pub(crate) struct Importing {
+pub(crate) struct Importer {
     header: SnapshotHeader,
     /// The data to import. `None` once the job that stores the snapshot has started.
-    import: Option<Import>,
+    import: Option<ImportRequest>,
 }
 
-impl Importing {
-    pub(crate) fn new(context: &mut Context, import: Import) -> Result<Self, ConfigError> {
+impl Importer {
+    pub(crate) fn new(context: &mut Context, import: ImportRequest) -> Result<Self, ConfigError> {
         let InitialConfig { members, lanes } = import.founding.clone();
         check_founder(context, &members)?;
         let alone = Members::new([(context.node(), &context.config.address)]);
-        let charter = FoundingRecord {
+        let founding = FoundingRecord {
             identity: context.random.u64(..),
-            founding: InitialConfig { members: alone, lanes },
+            config: InitialConfig { members: alone, lanes },
         };
-        let roster = Roster { generation: IMPORT_GENERATION, members, ..charter.first_roster() };
+        let roster = Roster { generation: IMPORT_GENERATION, members, ..founding.first_roster() };
         let ExportPreamble { commands, time, .. } = import.preamble;
-        let mut cut = Cut { index: SNAPSHOT_INDEX, ..Cut::first(charter.log_ids(import.group)) };
+        let mut cut = Cut { index: SNAPSHOT_INDEX, ..Cut::first(founding.log_ids(import.group)) };
         for point in cut.lanes.values_mut() {
             *point = Point {
                 index: SNAPSHOT_INDEX,
@@ -52,7 +52,7 @@ impl Importing {
             };
         }
         Ok(Self {
-            header: SnapshotHeader { charter, roster, commands, cut, contents: BodyKind::PLAIN },
+            header: SnapshotHeader { founding, roster, commands, cut, contents: BodyKind::PLAIN },
             import: Some(import),
         })
     }
@@ -61,47 +61,47 @@ impl Importing {
     pub(super) fn job_completed(
         &self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         report: JobResult,
     ) -> Result<(), Reason> {
         let stored = match report {
-            JobResult::Load(loaded) => loaded?.map(|(image, _)| image),
+            JobResult::Load(loaded) => loaded?.map(|(snapshot, _)| snapshot),
             JobResult::Save(saved) => Some(saved?),
             _ => unreachable!("an import has no other jobs"),
         };
         let import = self.import.as_ref().ok_or(Reason::Stopped)?;
-        match stored.map(|image| image.header.contents) {
+        match stored.map(|snapshot| snapshot.header.contents) {
             None => {
-                let roster = self.header.charter.first_roster();
-                desk.save_header(
+                let roster = self.header.founding.first_roster();
+                work.save_empty_snapshot(
                     context,
                     SnapshotHeader { roster, contents: BodyKind::Tombstone, ..self.header.clone() },
                 );
             }
-            Some(BodyKind::Tombstone) => self.write_logs(context, desk, &import.preamble),
-            Some(_) => return Err(Reason::Config(ConfigError::Stored(desk.id))),
+            Some(BodyKind::Tombstone) => self.write_logs(context, work, &import.preamble),
+            Some(_) => return Err(Reason::Config(ConfigError::Stored(work.id))),
         }
         Ok(())
     }
 
-    fn write_logs(&self, context: &mut Context, desk: &mut Backlog, preamble: &ExportPreamble) {
-        for log in self.header.charter.log_ids(desk.id) {
+    fn write_logs(&self, context: &mut Context, work: &mut Backlog, preamble: &ExportPreamble) {
+        for log in self.header.founding.log_ids(work.id) {
             context.journal.begin_log(log, SNAPSHOT_TERM, SNAPSHOT_INDEX, None);
         }
         let (mut index, mut timestamp) = (SNAPSHOT_INDEX, preamble.time);
-        for (time, payload) in &preamble.entries {
+        for (time, payload) in &preamble.unapplied {
             let (time, payload) = (*time, Bytes::copy_of(payload));
             // Force increasing timestamps, because entries from two lanes of the old group may have had equal ones.
             (index, timestamp) = (index.next(), time.max(WallTime(timestamp.0.saturating_add(1))));
             let entry =
                 Entry { term: SNAPSHOT_TERM, index, timestamp, kind: EntryKind::Command, payload };
-            context.journal.stage(desk.id, Record::Entry(entry));
+            context.journal.stage(work.id, Record::Entry(entry));
         }
-        desk.flush(context);
+        work.flush_log(context);
     }
 
-    pub(super) fn after_logs_written(&mut self, context: &mut Context, desk: &mut Backlog) {
+    pub(super) fn after_logs_written(&mut self, context: &mut Context, work: &mut Backlog) {
         let chunks = self.import.take().expect("the logs are written once").chunks;
-        desk.begin_job(context, |_| Job::Import(Box::new(self.header.clone()), chunks));
+        work.begin_job(context, |_| Job::Import(Box::new(self.header.clone()), chunks));
     }
 }

@@ -11,9 +11,9 @@ use super::state::spills::SpilledEntries;
 use crate::api::status::LaneStatus;
 use crate::parts::{Record, StorageError, StoredLog};
 use crate::protocol::context::Context;
-use crate::protocol::image::SnapshotHeader;
 use crate::protocol::payload::Payload;
 use crate::protocol::roster::{FoundingRecord, MEMBER_INCARNATION};
+use crate::protocol::snapshot::SnapshotHeader;
 
 pub(super) struct Lane {
     pub number: u16,
@@ -25,24 +25,24 @@ pub(super) struct Lane {
     /// The term of the last entry that Raft handed out as committed.
     pub committed_term: Term,
     /// The configuration at the last entry that is merged.
-    pub merged: Configuration,
+    pub merged_config: Configuration,
     /// An upper bound on the index of the last membership or leader change, ignoring entries still in `output`.
     pub last_change: Index,
     /// The last term whose leader was known.
-    pub led_term: Term,
+    pub last_leader_term: Term,
     pub leader_changes: u64,
     /// The earliest time at which this leader may transfer leadership to a better node.
     pub balance_at: Time,
     /// The timestamp that the merge needs this lane to reach, and when to remind the lane's leader.
     pub reminder: Option<(WallTime, Time)>,
     /// Whether this server is stopping, and so starts no election.
-    pub is_leaving: bool,
+    pub is_stopping: bool,
     /// Whether this stopping server has started a leadership transfer.
     pub is_handed_over: bool,
     /// The earliest time of the next Raft tick, while this server is removed from the group.
-    pub rests_until: Time,
+    pub tick_after: Time,
     /// The founding voters that have not announced readiness. Used only before the first election.
-    pub unready: Vec<NodeId>,
+    pub unready_founders: Vec<NodeId>,
     /// When this server next announces its readiness to vote. Used only before the first election.
     pub announce_at: Time,
 }
@@ -55,7 +55,7 @@ impl Lane {
         stored: StoredLog,
     ) -> Result<Self, StorageError> {
         let number = u16::try_from(log.lane()).expect("a lane's number fits its bits");
-        let snapshot = snapshot_meta(&header.charter, &header.cut.lanes[&log]);
+        let snapshot = snapshot_meta(&header.founding, &header.cut.lanes[&log]);
         let StoredLog { hard_state, doubt, reset, entries } = stored;
         let start = entries.first().map_or(reset, |first| first.index.previous());
         if start > snapshot.index {
@@ -80,8 +80,8 @@ impl Lane {
             counts_everywhere: header.cut.lanes.len() > 1,
             ..RaftConfig::new(log, context.node())
         };
-        let (committed_term, merged) = (snapshot.term, snapshot.configuration.clone());
-        let founders = header.charter.founding.members.voters.keys().copied();
+        let (committed_term, merged_config) = (snapshot.term, snapshot.configuration.clone());
+        let founders = header.founding.config.members.voters.keys().copied();
         let last_change = entries.iter().rfind(|entry| is_roster_change(entry));
         let last_change = last_change.map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
@@ -92,16 +92,16 @@ impl Lane {
             output: Output::default(),
             spills: SpilledEntries::default(),
             committed_term,
-            merged,
+            merged_config,
             last_change,
-            led_term: Term::ZERO,
+            last_leader_term: Term::ZERO,
             leader_changes: 0,
             balance_at: context.now,
             reminder: None,
-            is_leaving: false,
+            is_stopping: false,
             is_handed_over: false,
-            rests_until: context.now,
-            unready: founders.filter(|&node| node != context.node()).collect(),
+            tick_after: context.now,
+            unready_founders: founders.filter(|&node| node != context.node()).collect(),
             announce_at: context.now,
         })
     }
@@ -112,8 +112,8 @@ impl Lane {
         }
         self.update_campaign_ban();
         self.raft.step(context.now, input, &mut self.output);
-        if self.raft.term() > self.led_term && self.raft.leader().is_some() {
-            self.led_term = self.raft.term();
+        if self.raft.term() > self.last_leader_term && self.raft.leader().is_some() {
+            self.last_leader_term = self.raft.term();
             self.leader_changes += 1;
         }
         // Check again: the input may have started the first term, and Raft sets no timer while elections are forbidden.
@@ -151,9 +151,9 @@ pub(super) fn is_roster_change(entry: &Entry) -> bool {
     entry.kind == EntryKind::Command && Payload::decode_change(&entry.payload).is_some()
 }
 
-pub(super) fn snapshot_meta(charter: &FoundingRecord, point: &Point) -> SnapshotMeta {
+pub(super) fn snapshot_meta(founding: &FoundingRecord, point: &Point) -> SnapshotMeta {
     let configuration = if point.configuration.is_empty() {
-        charter.first_configuration()
+        founding.first_configuration()
     } else {
         Configuration::decode(&point.configuration).expect("checked with its entry or header")
     };

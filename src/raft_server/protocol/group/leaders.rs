@@ -17,7 +17,7 @@ impl Replica {
     pub(super) fn move_leader(&mut self, context: &Context, at: usize) {
         let Some(successor) = self.transfer_target(context, &self.lanes[at]) else { return };
         let lane = &mut self.lanes[at];
-        if lane.is_leaving {
+        if lane.is_stopping {
             lane.is_handed_over |=
                 lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
         } else if context.now >= lane.balance_at {
@@ -35,7 +35,7 @@ impl Replica {
 
     pub(super) fn handover_deadlines(&self, context: &Context) -> impl Iterator<Item = Time> {
         let is_due =
-            move |lane: &&Lane| !lane.is_leaving && self.transfer_target(context, lane).is_some();
+            move |lane: &&Lane| !lane.is_stopping && self.transfer_target(context, lane).is_some();
         self.lanes.iter().filter(is_due).map(|lane| lane.balance_at)
     }
 
@@ -45,13 +45,13 @@ impl Replica {
             return None;
         }
         let (own, peers) = (context.node(), &context.peers);
-        let is_fit = |node| {
+        let is_eligible = |node| {
             self.can_reach(context, node)
                 && peers.health(node).is_none_or(|it| !it.is_full && !it.is_slow)
         };
-        if lane.is_leaving {
+        if lane.is_stopping {
             let any_reachable = || lane.raft.successor(|node| self.can_reach(context, node));
-            return lane.raft.successor(is_fit).or_else(any_reachable);
+            return lane.raft.successor(is_eligible).or_else(any_reachable);
         }
         // Keep leading until the term's first commit sets `balance_at`, because the preferred leader may be shutting down.
         if lane.committed_term != lane.raft.term() {
@@ -59,10 +59,10 @@ impl Replica {
         }
         let may_lead = |node| {
             node != own
-                && is_fit(node)
+                && is_eligible(node)
                 && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
         };
-        if context.journal.is_full() || context.journal.is_slow() || self.sync_overdue(context) {
+        if context.journal.is_full() || context.journal.is_slow() || self.is_sync_overdue(context) {
             // A stalled disk cannot store a vote. If the other voters lack a majority, keep leading so that reads still
             // work.
             let voters = &lane.raft.configuration().voters;
@@ -79,7 +79,7 @@ impl Replica {
             if node == own {
                 Some(peers.long_down_nodes())
             } else {
-                peers.health(node).map(|it| &it.missed[..])
+                peers.health(node).map(|it| &it.unreachable[..])
             }
         };
         let links = Connectivity { voters: &lane.raft.configuration().voters, missed_by };
@@ -90,7 +90,7 @@ impl Replica {
     /// Starts a graceful stop: the lanes transfer leadership and start no elections.
     pub(super) fn begin_stop(&mut self) {
         for lane in &mut self.lanes {
-            lane.is_leaving = true;
+            lane.is_stopping = true;
             lane.update_campaign_ban();
         }
     }

@@ -6,18 +6,19 @@
 //! ```
 //! Commands and reads are accepted in every stage before the last, and wait for the replica.
 
+mod admission;
 mod applying;
+mod batch_delay;
 mod commands;
 mod deletion;
-mod desk;
 mod exporting;
-mod gather;
+mod first_election;
 mod importing;
-mod inauguration;
-mod intake;
-mod laggards;
 mod lane;
 mod leaders;
+mod log_retention;
+mod membership;
+mod pending_work;
 mod proposing;
 mod reads;
 mod replica;
@@ -27,7 +28,6 @@ mod snapshots;
 mod spilling;
 mod state;
 mod status;
-mod steering;
 mod subscriber;
 mod time;
 mod transfers;
@@ -37,18 +37,18 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, Index, NodeId, Term, Time};
 
-use self::commands::{Commands, Reply};
+use self::commands::{CommandQueue, PendingReply};
 use self::deletion::Deletion;
-use self::desk::Backlog;
-pub(super) use self::importing::Importing;
-use self::reads::Reads;
+pub(super) use self::importing::Importer;
+use self::pending_work::Backlog;
+use self::reads::PendingReads;
 use self::replica::Replica;
 use self::seeker::{Discovery, InitialState};
 use self::subscriber::Subscriber;
 use super::calls::{Call, Callback, StartRequest, stop_result};
 use super::context::Context;
 use super::deadline::NEVER;
-use super::frame::{HostMsg, Sender};
+use super::frame::{HostMsg, SenderInfo};
 use super::jobs::{JobResult, LoadedGroup};
 use super::journal::AfterWrite;
 use super::machine::Machine;
@@ -70,7 +70,7 @@ pub(super) struct Group {
     subscribers: Vec<Subscriber>,
     stop_reason: Rc<OnceCell<Reason>>,
     /// The deadline that is registered for this group in the host's timer heap.
-    pub armed: Time,
+    pub timer_deadline: Time,
 }
 
 enum Stage {
@@ -91,7 +91,7 @@ enum Stage {
     /// No server runs, and the group's data is being removed.
     Deleting(Deletion),
     /// No server runs, and an export is being stored.
-    Importing(Box<Importing>),
+    Importing(Box<Importer>),
     /// No server runs, and the group's data is being read into a machine.
     Salvaging(Rc<dyn Machine>),
     /// The server waits for its jobs and log writes, so that the group's next server finds the storage idle.
@@ -108,13 +108,13 @@ impl Group {
     pub(super) fn start(
         context: &mut Context,
         start: StartRequest,
-        rumour: Option<Address>,
+        hint: Option<Address>,
         on_started: Callback<()>,
     ) -> Self {
-        let StartRequest { config, machine, ended } = start;
-        let discovery = Discovery::new(config.bootstrap, rumour);
+        let StartRequest { config, machine, stop_reason } = start;
+        let discovery = Discovery::new(config.bootstrap, hint);
         let stage = Stage::Loading { machine: machine.clone(), discovery, on_started };
-        let mut group = Self::new(context, config.group, stage, ended);
+        let mut group = Self::new(context, config.group, stage, stop_reason);
         group.work.start_load(context, Some(machine));
         group
     }
@@ -140,7 +140,7 @@ impl Group {
     pub(super) fn import(
         context: &mut Context,
         id: GroupId,
-        importing: Importing,
+        importing: Importer,
         done: Callback<()>,
     ) -> Self {
         Self::start_offline(context, id, Stage::Importing(Box::new(importing)), done)
@@ -162,8 +162,9 @@ impl Group {
         stage: Stage,
         stop_reason: Rc<OnceCell<Reason>>,
     ) -> Self {
-        let (commands, reads) = (Commands::new(context.random.u64(..)), Reads::default());
-        let work = Backlog { id, commands, reads, outstanding: 0, wanted: Rc::default() };
+        let (commands, reads) =
+            (CommandQueue::new(context.random.u64(..)), PendingReads::default());
+        let work = Backlog { id, commands, reads, io_in_flight: 0, cancel_guard: Rc::default() };
         Self {
             stage,
             work,
@@ -171,7 +172,7 @@ impl Group {
             stop_waiters: Vec::new(),
             subscribers: Vec::new(),
             stop_reason,
-            armed: NEVER,
+            timer_deadline: NEVER,
         }
     }
 
@@ -182,10 +183,10 @@ impl Group {
         let Backlog { commands, reads, .. } = &mut self.work;
         match call {
             Call::Submit(command, done) => {
-                commands.push(context, &bytes[command], Reply::Output(done));
+                commands.push(context, &bytes[command], PendingReply::Output(done));
             }
             Call::Enqueue(command, done) => {
-                commands.push(context, &bytes[command], Reply::WhenOrdered(done));
+                commands.push(context, &bytes[command], PendingReply::WhenOrdered(done));
             }
             Call::Reconfigure(change, expected, done) => {
                 let payload = PayloadBuf::from_change(&change, expected.as_deref());
@@ -263,23 +264,23 @@ impl Group {
     pub(super) fn receive(
         &mut self,
         context: &mut Context,
-        sender: &Sender<'_>,
-        note: HostMsg<'_>,
+        sender: &SenderInfo<'_>,
+        message: HostMsg<'_>,
     ) {
         let result = match &mut self.stage {
-            Stage::Running(replica) => replica.receive(context, &mut self.work, sender, note),
+            Stage::Running(replica) => replica.receive(context, &mut self.work, sender, message),
             Stage::Discovering { discovery, .. } => {
-                discovery.receive(context, self.work.id, sender, note)
+                discovery.receive(context, self.work.id, sender, message)
             }
             // Drop the message in other stages. The sender retransmits important ones.
             _ => Ok(()),
         };
-        self.end_on_failure(context, result);
+        self.stop_on_error(context, result);
     }
 
-    pub(super) fn peer_event(&mut self, context: &mut Context, event: PeerEvent) {
+    pub(super) fn on_peer_event(&mut self, context: &mut Context, event: PeerEvent) {
         if let Stage::Running(replica) = &mut self.stage {
-            replica.peer_event(context, event);
+            replica.on_peer_event(context, event);
         }
     }
 
@@ -301,7 +302,7 @@ impl Group {
         match &self.stage {
             Stage::Discovering { .. } => self.founders(),
             Stage::Initializing { initial_state, .. } => {
-                let description = initial_state.description.as_ref();
+                let description = initial_state.group_info.as_ref();
                 Some(&description.map_or(&initial_state.header.roster, |it| &it.roster).members)
             }
             Stage::Running(replica) if !replica.steering.is_removed() => {
@@ -318,18 +319,18 @@ impl Group {
     }
 
     /// Runs an action that was waiting for log records to become durable.
-    pub(super) fn after_write(&mut self, context: &mut Context, sequel: AfterWrite) {
-        self.work.outstanding -= usize::from(matches!(sequel, AfterWrite::Flushed));
-        match (&mut self.stage, sequel) {
+    pub(super) fn after_write(&mut self, context: &mut Context, action: AfterWrite) {
+        self.work.io_in_flight -= usize::from(matches!(action, AfterWrite::Flushed));
+        match (&mut self.stage, action) {
             (Stage::Running(replica), AfterWrite::LanePersisted { lane, messages, last_entry }) => {
                 replica.after_lane_write(context, lane, messages, last_entry);
             }
             (Stage::Initializing { initial_state, .. }, AfterWrite::Flushed) => {
-                self.work.save_header(context, initial_state.header.clone());
+                self.work.save_empty_snapshot(context, initial_state.header.clone());
             }
             (Stage::Deleting(deletion), AfterWrite::Flushed) => {
                 let result = deletion.after_logs_removed(context, &mut self.work);
-                self.end_on_failure(context, result);
+                self.stop_on_error(context, result);
             }
             (Stage::Importing(importing), AfterWrite::Flushed) => {
                 importing.after_logs_written(context, &mut self.work);
@@ -339,7 +340,7 @@ impl Group {
     }
 
     pub(super) fn job_completed(&mut self, context: &mut Context, report: JobResult) {
-        self.work.outstanding -= 1;
+        self.work.io_in_flight -= 1;
         context.transfers.remove_finished(self.work.id, &report);
         let result = match (&mut self.stage, report) {
             (Stage::Running(replica), report) => {
@@ -350,7 +351,7 @@ impl Group {
             }
             (Stage::Initializing { machine, initial_state }, JobResult::Save(saved)) => {
                 let (machine, logs) = (machine.clone(), initial_state.empty_logs());
-                let description = initial_state.description.take();
+                let description = initial_state.group_info.take();
                 let replica = saved.and_then(|it| Replica::new(context, machine, it, logs));
                 replica.map(|mut replica| {
                     if let Some(description) = description {
@@ -360,9 +361,9 @@ impl Group {
                 })
             }
             (Stage::Salvaging(machine), JobResult::Load(loaded)) => loaded.and_then(|loaded| {
-                let (image, logs) =
+                let (snapshot, logs) =
                     loaded.filter(|it| !it.0.is_tombstone()).ok_or(Reason::NothingStored)?;
-                salvage::replay_logs(&**machine, &image.header, logs).and(Err(Reason::Stopped))
+                salvage::replay_logs(&**machine, &snapshot.header, logs).and(Err(Reason::Stopped))
             }),
             (Stage::Deleting(deletion), report) => {
                 deletion.on_job_done(context, &mut self.work, report)
@@ -372,7 +373,7 @@ impl Group {
             }
             _ => Ok(()),
         };
-        self.end_on_failure(context, result);
+        self.stop_on_error(context, result);
     }
 
     fn on_loaded(
@@ -387,16 +388,16 @@ impl Group {
             // Remove leftover logs, because a deletion or an import may have been interrupted.
             self.work.remove_logs(context, LANES_MAX);
         }
-        let next = if let Some((image, logs)) = loaded {
-            let founded = image.header.charter.founding.lanes;
+        let next = if let Some((snapshot, logs)) = loaded {
+            let founded = snapshot.header.founding.config.lanes;
             if let Bootstrap::Create(founding) = discovery.bootstrap()
                 && founding.lanes != founded
             {
                 let asked = founding.lanes;
                 return Err(Reason::Config(ConfigError::LanesDiffer { founded, asked }));
             }
-            let mut replica = Replica::new(context, machine, image, logs)?;
-            replica.hints = discovery.bootstrap().addresses();
+            let mut replica = Replica::new(context, machine, snapshot, logs)?;
+            replica.address_hints = discovery.bootstrap().addresses();
             Stage::Running(Box::new(replica))
         } else {
             // Reject a non-empty on-disk machine, because it would skip the first `count` commands of a new group.
@@ -424,9 +425,9 @@ impl Group {
             return soon;
         }
         self.subscribers.retain(|subscriber| !subscriber.is_closed());
-        let told =
+        let notified =
             self.subscribers.iter_mut().map(|subscriber| subscriber.notify(self.stage.replica()));
-        told.fold(due, |due, told| if told.is_some() { due } else { due.min(soon) })
+        notified.fold(due, |due, notified| if notified.is_some() { due } else { due.min(soon) })
     }
 
     fn advance_stage(&mut self, context: &mut Context) -> Time {
@@ -448,9 +449,9 @@ impl Group {
         match &mut self.stage {
             Stage::Discovering { machine, discovery } => {
                 match discovery.advance(context, self.work.id) {
-                    Some(enrolment) => {
+                    Some(initial) => {
                         let machine = machine.clone();
-                        self.initialize(context, machine, enrolment);
+                        self.initialize(context, machine, initial);
                     }
                     None => due = discovery.deadline(),
                 }
@@ -467,7 +468,7 @@ impl Group {
                 may_end = replica.has_handed_over()
                     && self.work.is_idle()
                     && !replica.applying.is_mid_entry();
-                self.end_on_failure(context, result);
+                self.stop_on_error(context, result);
             }
             Stage::Loading { .. } | Stage::Initializing { .. } => {}
             Stage::Deleting(_) | Stage::Importing(_) | Stage::Salvaging(_) | Stage::Stopping(_) => {
@@ -476,7 +477,7 @@ impl Group {
         }
         if let Some(leaves_at) = self.stop_deadline {
             if may_end || leaves_at <= context.now {
-                self.end_on_failure(context, Err(Reason::Stopped));
+                self.stop_on_error(context, Err(Reason::Stopped));
             }
             due = due.min(leaves_at);
         }
@@ -489,16 +490,16 @@ impl Group {
         &mut self,
         context: &mut Context,
         machine: Rc<dyn Machine>,
-        enrolment: InitialState,
+        initial: InitialState,
     ) {
-        for log in enrolment.header.charter.log_ids(self.work.id) {
-            context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(enrolment.doubt));
+        for log in initial.header.founding.log_ids(self.work.id) {
+            context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(initial.doubt));
         }
-        self.work.flush(context);
-        self.stage = Stage::Initializing { machine, initial_state: Box::new(enrolment) };
+        self.work.flush_log(context);
+        self.stage = Stage::Initializing { machine, initial_state: Box::new(initial) };
     }
 
-    fn end_on_failure(&mut self, context: &mut Context, result: Result<(), Reason>) {
+    fn stop_on_error(&mut self, context: &mut Context, result: Result<(), Reason>) {
         let Err(reason) = result else { return };
         if matches!(self.stage, Stage::Stopping(_)) {
             return;
@@ -510,12 +511,12 @@ impl Group {
             replica.announce_stop(context);
         }
         self.close(&reason);
-        self.work.flush(context);
+        self.work.flush_log(context);
     }
 
     /// Fails all pending requests, and cancels the jobs.
     fn close(&mut self, reason: &Reason) {
-        self.work.wanted = Rc::default();
+        self.work.cancel_guard = Rc::default();
         self.work.commands.fail_all(reason);
         self.work.reads.fail_all(reason);
         match std::mem::replace(&mut self.stage, Stage::Stopping(reason.clone())) {
@@ -529,11 +530,11 @@ impl Group {
         }
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        matches!(self.stage, Stage::Stopping(_)) && self.work.outstanding == 0
+    pub(super) fn has_stopped(&self) -> bool {
+        matches!(self.stage, Stage::Stopping(_)) && self.work.io_in_flight == 0
     }
 
-    pub(super) fn finish(self) {
+    pub(super) fn notify_stopped(self) {
         let Stage::Stopping(reason) = self.stage else { unreachable!("it has ended") };
         let reason = self.stop_reason.get_or_init(|| reason);
         for done in self.stop_waiters {
@@ -544,7 +545,7 @@ impl Group {
     /// Stops the group immediately, because the host is stopping.
     pub(super) fn abort(mut self, reason: &Reason) {
         self.close(reason);
-        self.finish();
+        self.notify_stopped();
     }
 
     fn status(&self, context: &Context) -> Status {

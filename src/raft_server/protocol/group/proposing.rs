@@ -5,8 +5,8 @@
 
 use sunstar_raft::{Forwarded, WaitFor};
 
-use super::desk::Backlog;
 use super::lane::{Lane, is_roster_change};
+use super::pending_work::Backlog;
 use super::replica::Replica;
 use crate::api::error::Reason;
 use crate::api::members::Members;
@@ -39,19 +39,20 @@ impl Replica {
             }
             return;
         };
-        while let Some(draft) = commands.next_payload(context.now)
-            && self.has_capacity(context, &self.lanes[at], draft.len())
+        while let Some(buffer) = commands.next_payload(context.now)
+            && self.has_capacity(context, &self.lanes[at], buffer.len())
         {
-            let at =
-                match Payload::decode_request(draft).map(|it| self.may_send_change(context, &it)) {
-                    None => at,
-                    Some(Ok(true)) => 0,
-                    Some(Ok(false)) => break,
-                    Some(Err(reason)) => {
-                        commands.reject_next(&reason);
-                        continue;
-                    }
-                };
+            let at = match Payload::decode_request(buffer)
+                .map(|it| self.may_send_change(context, &it))
+            {
+                None => at,
+                Some(Ok(true)) => 0,
+                Some(Ok(false)) => break,
+                Some(Err(reason)) => {
+                    commands.reject_next(&reason);
+                    continue;
+                }
+            };
             let stamp = self.next_timestamp(context, at);
             let Lane { number, raft, output, .. } = &mut self.lanes[at];
             let (attempt, payload) = commands.send(context.now, *number, raft.term());
@@ -91,8 +92,9 @@ impl Replica {
         if lane.takes_proposals() {
             return Ok(self.validate_change(request)?);
         }
-        let is_judged = lane.raft.leader().is_some_and(|leader| peers.health(leader).is_some());
-        Ok(lane.forwards_proposals() && (is_judged || !is_conditional))
+        let leader_validates =
+            lane.raft.leader().is_some_and(|leader| peers.health(leader).is_some());
+        Ok(lane.forwards_proposals() && (leader_validates || !is_conditional))
     }
 
     /// Validates a change on the leader. Returns `Ok(false)` while earlier changes are not yet applied.
@@ -111,7 +113,7 @@ impl Replica {
         }
         // Accept a no-op or invalid change here. Its caller gets the result when it is applied.
         let Ok(Some(seen)) =
-            self.roster.clone().apply(change, self.charter.founding.lanes, |_| false)
+            self.roster.clone().apply(change, self.charter.config.lanes, |_| false)
         else {
             return Ok(true);
         };
@@ -128,8 +130,9 @@ impl Replica {
     /// Appends a forwarded proposal, or rejects it so that its sender retries.
     pub(super) fn on_forwarded(&mut self, context: &mut Context, at: usize, proposal: Forwarded) {
         let payload = proposal.payload();
-        let judged = Payload::decode_request(payload).map(|request| self.validate_change(&request));
-        let is_taken = match judged.unwrap_or_else(|| Ok(!self.lacks_space(context))) {
+        let validated =
+            Payload::decode_request(payload).map(|request| self.validate_change(&request));
+        let is_taken = match validated.unwrap_or_else(|| Ok(!self.lacks_space(context))) {
             Ok(is_due) => is_due && self.has_capacity(context, &self.lanes[at], payload.len()),
             Err(denial) => {
                 let ticket = ProposalId::from_payload(payload).expect("the change was read");

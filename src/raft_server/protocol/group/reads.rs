@@ -15,14 +15,14 @@ use crate::protocol::calls::Callback;
 use crate::protocol::deadline::NEVER;
 
 /// The callers of one read index round, each with its deadline.
-type Readers = Vec<(Time, Callback<()>)>;
+type ReadWaiters = Vec<(Time, Callback<()>)>;
 
-pub(super) struct Reads {
-    queued: Readers,
+pub(super) struct PendingReads {
+    queued: ReadWaiters,
     /// The readers that wait for a read index, keyed by round.
-    awaiting_index: BTreeMap<u64, Readers>,
+    awaiting_index: BTreeMap<u64, ReadWaiters>,
     /// The readers that have a read index, with the lane and index that must be applied.
-    awaiting_apply: VecDeque<(u16, Index, Readers)>,
+    awaiting_apply: VecDeque<(u16, Index, ReadWaiters)>,
     /// The number of read index rounds started. Round 0 has no readers.
     round_count: u64,
     pending_count: usize,
@@ -32,7 +32,7 @@ pub(super) struct Reads {
     expires_at: Time,
 }
 
-impl Default for Reads {
+impl Default for PendingReads {
     fn default() -> Self {
         Self {
             queued: Vec::new(),
@@ -46,7 +46,7 @@ impl Default for Reads {
     }
 }
 
-impl Reads {
+impl PendingReads {
     pub(super) fn bytes(&self) -> usize {
         self.pending_count * CALL_OVERHEAD_BYTES
     }
@@ -90,7 +90,7 @@ impl Reads {
     }
 
     /// Answers the pending reads whose read index has been applied, according to `is_applied`.
-    pub(super) fn answer(&mut self, is_applied: impl Fn(u16, Index) -> bool) {
+    pub(super) fn answer_applied(&mut self, is_applied: impl Fn(u16, Index) -> bool) {
         while let Some((.., readers)) =
             self.awaiting_apply.pop_front_if(|it| is_applied(it.0, it.1))
         {

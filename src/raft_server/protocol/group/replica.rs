@@ -2,7 +2,8 @@
 //!
 //! A group with one leader is a merge of one lane, so there is one path for both.
 //!
-//! Commands are executed in `applying`. The members and leaders are in `steering`, and snapshots in `snapshots` and `transfers`.
+//! Commands are executed in `applying`. The members and leaders are in `membership`, and snapshots in `snapshots` and
+//! `transfers`.
 
 use std::rc::Rc;
 
@@ -11,23 +12,23 @@ use sunstar_merge::{Merge, MergeConfig};
 use sunstar_raft::hosting::LogClock;
 use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome};
 
-use super::desk::Backlog;
 use super::lane::{Lane, is_roster_change, to_merge_entry};
+use super::pending_work::Backlog;
 use super::state::applying::ApplyState;
-use super::state::snapshots::Snapshots;
-use super::state::steering::MembershipState;
+use super::state::membership::MembershipState;
+use super::state::snapshots::SnapshotState;
 use crate::api::error::Reason;
 use crate::api::members::Address;
 use crate::parts::{Record, StoredLog};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
-use crate::protocol::frame::{GroupMsg, HostMsg, Sender};
-use crate::protocol::image::StoredSnapshot;
+use crate::protocol::frame::{GroupMsg, HostMsg, SenderInfo};
 use crate::protocol::journal::AfterWrite;
 use crate::protocol::machine::Machine;
 use crate::protocol::payload::Payload;
 use crate::protocol::peers::PeerEvent;
 use crate::protocol::roster::{FoundingRecord, Roster};
+use crate::protocol::snapshot::StoredSnapshot;
 
 const MERGE_CONFIG: MergeConfig =
     MergeConfig { clock_ahead_max: Micros::from_secs(1), backlog_bytes_max: 32 << 20 };
@@ -42,27 +43,27 @@ pub(super) struct Replica {
     pub merge: Merge,
     pub machine: Rc<dyn Machine>,
     /// The number of commands applied.
-    pub commands: u64,
+    pub applied_count: u64,
     pub steering: MembershipState,
-    pub snapshots: Snapshots,
+    pub snapshots: SnapshotState,
     /// The live peers that report not running this group. The lanes treat them as down.
     absent_peers: Vec<NodeId>,
     pub applying: ApplyState,
     /// The addresses that the server was started with. The members may have moved there.
-    pub hints: Vec<Address>,
+    pub address_hints: Vec<Address>,
     pub clock: LogClock,
     /// When a leader next compares the log clock with the voters' wall clocks.
-    pub date_at: Time,
+    pub clock_sync_at: Time,
 }
 
 impl Replica {
     pub(super) fn new(
         context: &mut Context,
         machine: Rc<dyn Machine>,
-        image: StoredSnapshot,
+        snapshot: StoredSnapshot,
         logs: Vec<StoredLog>,
     ) -> Result<Self, Reason> {
-        let header = &image.header;
+        let header = &snapshot.header;
         for (node, address) in header.roster.addresses() {
             context.peers.register(context.now, node, address);
         }
@@ -73,22 +74,22 @@ impl Replica {
         }
         let mut replica = Self {
             id: header.cut.newest.base(),
-            charter: header.charter.clone(),
+            charter: header.founding.clone(),
             roster: header.roster.clone(),
             lanes,
             merge: Merge::new(MERGE_CONFIG, header.cut.clone()),
             machine,
-            commands: header.commands,
+            applied_count: header.commands,
             steering: MembershipState::new(context),
-            snapshots: Snapshots::new(image),
+            snapshots: SnapshotState::new(snapshot),
             absent_peers: Vec::new(),
             applying: ApplyState::default(),
-            hints: Vec::new(),
+            address_hints: Vec::new(),
             clock: LogClock::default(),
-            date_at: context.now,
+            clock_sync_at: context.now,
         };
         for event in context.peers.latest_events() {
-            replica.peer_event(context, event);
+            replica.on_peer_event(context, event);
         }
         Ok(replica)
     }
@@ -96,9 +97,9 @@ impl Replica {
     pub(super) fn receive(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
-        sender: &Sender<'_>,
-        note: HostMsg<'_>,
+        work: &mut Backlog,
+        sender: &SenderInfo<'_>,
+        message: HostMsg<'_>,
     ) -> Result<(), Reason> {
         let from = sender.node;
         // Check the address too, because another host may have been given a member's ID.
@@ -106,30 +107,30 @@ impl Replica {
             replica.peers().any(|node| node == from)
                 && context.peers.address(from).is_some_and(|it| it.as_str() == sender.address)
         };
-        match note {
+        match message {
             HostMsg::Group { identity, body } if identity == self.charter.identity => {
-                self.mark_present(context, from);
-                self.notify_ex_member(context, desk, sender);
-                return self.handle_message(context, desk, from, body);
+                self.mark_peer_running(context, from);
+                self.notify_ex_member(context, work, sender);
+                return self.handle_message(context, work, from, body);
             }
             HostMsg::Group { .. } => return self.handle_id_conflict(context, sender),
             HostMsg::Discover { join } => {
                 if is_member(self) {
                     // A member that sends discovery requests may have lost its log and peer list, so an idle leader
                     // must probe it.
-                    self.mark_present(context, from);
+                    self.mark_peer_running(context, from);
                     let is_quiet =
                         |lane: &&mut Lane| lane.is_leader() && lane.raft.deadline() == NEVER;
                     for lane in self.lanes.iter_mut().filter(is_quiet) {
                         lane.step(context, Input::PeerReset { peer: from });
                     }
                 }
-                self.send_group_info(context, desk, sender, join);
+                self.send_group_info(context, work, sender, join);
             }
             HostMsg::Uninitialized(_) if self.newest_roster().has_member(from) => {
-                self.send_group_info(context, desk, sender, false);
+                self.send_group_info(context, work, sender, false);
             }
-            HostMsg::GroupInfo(description) if description.charter == self.charter => {
+            HostMsg::GroupInfo(description) if description.founding == self.charter => {
                 self.record_group_info(context, *description);
                 // The founding record proves that the sender belongs to this group, even if it is listed at another
                 // address.
@@ -139,32 +140,32 @@ impl Replica {
             }
             HostMsg::NotRunning if is_member(self) && !self.absent_peers.contains(&from) => {
                 self.absent_peers.push(from);
-                self.notify_lanes(context, PeerEvent::Down(from));
+                self.forward_peer_event(context, PeerEvent::Down(from));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn mark_present(&mut self, context: &Context, node: NodeId) {
+    fn mark_peer_running(&mut self, context: &Context, node: NodeId) {
         if let Some(at) = self.absent_peers.iter().position(|&absent| absent == node) {
             self.absent_peers.swap_remove(at);
             context
                 .peers
                 .latest_event(node)
                 .into_iter()
-                .for_each(|it| self.notify_lanes(context, it));
+                .for_each(|it| self.forward_peer_event(context, it));
         }
     }
 
     fn handle_message(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         from: NodeId,
-        word: GroupMsg<'_>,
+        body: GroupMsg<'_>,
     ) -> Result<(), Reason> {
-        match word {
+        match body {
             GroupMsg::Raft { lane, message } if message.from == from => {
                 let at = usize::from(lane);
                 if self
@@ -187,7 +188,7 @@ impl Replica {
                 self.record_fetch_progress(context, from, transfer, chunks);
             }
             GroupMsg::Denied { proposal: ticket, denial } => {
-                desk.commands.fail_denied(ticket, &denial.into());
+                work.commands.fail_denied(ticket, &denial.into());
             }
             GroupMsg::Raft { .. } => {}
             GroupMsg::AdvanceLane { lane, stamp } => {
@@ -198,27 +199,27 @@ impl Replica {
                 }
             }
             GroupMsg::SnapshotOffer { lane, lane_index, merged_index } => {
-                self.handle_snapshot_offer(context, desk, from, lane, lane_index, merged_index);
+                self.handle_snapshot_offer(context, work, from, lane, lane_index, merged_index);
             }
             GroupMsg::FetchChunk { transfer_id: transfer, sequence } => {
                 self.serve_fetch(context, from, transfer, sequence);
             }
             GroupMsg::Chunk { transfer_id: transfer, sequence, bytes } => {
-                return self.handle_chunk(context, desk, (transfer, sequence), bytes);
+                return self.handle_chunk(context, work, (transfer, sequence), bytes);
             }
         }
         Ok(())
     }
 
-    pub(super) fn peer_event(&mut self, context: &Context, event: PeerEvent) {
+    pub(super) fn on_peer_event(&mut self, context: &Context, event: PeerEvent) {
         if let PeerEvent::Up { node, .. } = event {
             // The peer may have restarted and now run this group. If it does not, it reports its absence again.
             self.absent_peers.retain(|&absent| absent != node);
         }
-        self.notify_lanes(context, event);
+        self.forward_peer_event(context, event);
     }
 
-    fn notify_lanes(&mut self, context: &Context, event: PeerEvent) {
+    fn forward_peer_event(&mut self, context: &Context, event: PeerEvent) {
         for lane in &mut self.lanes {
             let input = match event {
                 PeerEvent::Up { node, boot_id } => {
@@ -228,7 +229,7 @@ impl Replica {
                     Input::PeerUp { peer: node, incarnation: boot_id }
                 }
                 PeerEvent::Down(peer) => Input::PeerDown { peer },
-                PeerEvent::Reset(peer) => Input::PeerReset { peer },
+                PeerEvent::ConnectionReset(peer) => Input::PeerReset { peer },
             };
             lane.step(context, input);
         }
@@ -272,7 +273,7 @@ impl Replica {
     pub(super) fn advance(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
     ) -> Result<(), Reason> {
         for at in 0..self.lanes.len() {
             self.tick(context, at);
@@ -281,33 +282,33 @@ impl Replica {
         self.log_time(context);
         self.applying.begin_turn(context);
         loop {
-            self.dispatch_queued(context, desk);
-            self.drain_output(context, desk);
+            self.dispatch_queued(context, work);
+            self.drain_output(context, work);
             let fixed_index = |lane| self.merge.fixed_index(self.id.with_lane(lane));
-            if desk.commands.answer_ordered(fixed_index) {
+            if work.commands.answer_ordered(fixed_index) {
                 self.applying.yield_to_callers();
             }
-            self.apply(context, desk)?;
-            desk.commands.fail_if_in_snapshot(|lane| {
+            self.apply(context, work)?;
+            work.commands.fail_if_in_snapshot(|lane| {
                 self.merge.point(self.id.with_lane(lane)).map_or(Index::ZERO, |point| point.index)
             });
-            self.reconcile_members(context, desk);
-            self.dispatch_queued(context, desk);
+            self.reconcile_members(context, work);
+            self.dispatch_queued(context, work);
             self.advance_idle_lanes(context);
             if self.lanes.iter().all(|lane| lane.output.is_empty()) {
                 break;
             }
         }
-        self.advance_snapshots(context, desk);
-        self.begin_exports(context, desk)
+        self.advance_snapshots(context, work);
+        self.begin_exports(context, work)
     }
 
     /// Processes the lanes' Raft output until none is left.
-    pub(super) fn drain_output(&mut self, context: &mut Context, desk: &mut Backlog) {
+    pub(super) fn drain_output(&mut self, context: &mut Context, work: &mut Backlog) {
         for at in 0..self.lanes.len() {
             while !self.lanes[at].output.is_empty() {
                 self.send_and_store(context, at);
-                self.process_results(context, desk, at);
+                self.handle_raft_results(context, work, at);
             }
         }
     }
@@ -338,9 +339,9 @@ impl Replica {
         if std::mem::take(&mut output.doubt_ended) {
             context.journal.stage(log, Record::Doubt(None));
         }
-        if let Some(doubt) = raft.take_noticed_loss() {
+        if let Some(loss) = raft.take_noticed_loss() {
             tracing::warn!(%log, "the storage lacks entries that were acknowledged: the leader repairs it");
-            context.journal.stage(log, Record::Doubt(Some(doubt)));
+            context.journal.stage(log, Record::Doubt(Some(loss)));
         }
         let messages = std::mem::take(&mut output.messages_after_durable);
         if last_entry.is_some() || !messages.is_empty() {
@@ -350,23 +351,23 @@ impl Replica {
         }
     }
 
-    fn process_results(&mut self, context: &mut Context, desk: &mut Backlog, at: usize) {
+    fn handle_raft_results(&mut self, context: &mut Context, work: &mut Backlog, at: usize) {
         let lane = &mut self.lanes[at];
         let retry_at = context.now + Micros(context.heartbeat_interval.0 / 4);
         assert!(lane.output.forwarded.is_empty(), "proposals are accepted as they arrive");
         for read in lane.output.reads.drain(..) {
-            desk.reads.confirm(read.context, lane.number, read.index);
+            work.reads.confirm(read.context, lane.number, read.index);
         }
         for round in lane.output.reads_failed.drain(..) {
-            desk.reads.requeue(round, retry_at);
+            work.reads.requeue(round, retry_at);
         }
         // Only a rejection is handled here, by a retry. Other proposals are answered when they appear in the log.
         for (attempt, outcome) in lane.output.outcomes.drain(..) {
             if let Outcome::Rejected(_) = outcome {
-                desk.commands.requeue(attempt, retry_at);
+                work.commands.requeue(attempt, retry_at);
                 self.steering.suspect_removal();
             } else {
-                desk.commands.mark_untracked(attempt);
+                work.commands.mark_untracked(attempt);
             }
         }
         let last = lane.output.committed.last().map(|entry| entry.index);
@@ -374,11 +375,11 @@ impl Replica {
             if entry.term > lane.committed_term {
                 lane.committed_term = entry.term;
                 lane.balance_at = context.after_timeouts(2);
-                desk.commands.requeue_older_terms(lane.number, entry.term);
+                work.commands.requeue_older_terms(lane.number, entry.term);
                 tracing::info!(node = %context.node(), lane = %lane.log, term = %entry.term, "a new term has begun");
             }
             if entry.kind == EntryKind::Command {
-                desk.commands.mark_committed(entry.index, &entry.payload);
+                work.commands.mark_committed(entry.index, &entry.payload);
             }
             self.merge.committed(self.clock.read(context.now), lane.log, to_merge_entry(entry));
         }
@@ -389,7 +390,7 @@ impl Replica {
         for request in requests {
             self.offer_snapshot(context, at, request.to);
         }
-        self.read_spilled(context, desk, at);
+        self.read_spilled(context, work, at);
     }
 
     /// Appends empty entries to lagging lanes, because an entry is merged only once all lanes reach its timestamp.
@@ -416,35 +417,35 @@ impl Replica {
             let next = (stamp, context.now + context.heartbeat_interval);
             lane.reminder = reminder.filter(|_| !is_due).or(Some(next));
             if let Some(leader) = lane.raft.leader().filter(|_| is_due && !lane.is_leader()) {
-                let word = GroupMsg::AdvanceLane { lane: lane.number, stamp };
-                self.send(context, leader, word);
+                let body = GroupMsg::AdvanceLane { lane: lane.number, stamp };
+                self.send(context, leader, body);
             }
         }
     }
 
-    pub(super) fn deadline(&self, context: &Context, desk: &Backlog) -> Time {
+    pub(super) fn deadline(&self, context: &Context, work: &Backlog) -> Time {
         if self.applying.has_backlog() {
             return context.now;
         }
-        // Unless it backs off, queued work waits for a leader or capacity. Either comes with an input, so poll slowly.
+        // Queued work that is not backing off waits for a leader or capacity. Both arrive as inputs, so poll slowly.
         let retry = |has_queued, held_until: Time| match has_queued {
             true if held_until > context.now => held_until,
             true => context.now + context.heartbeat_interval,
             false => NEVER,
         };
-        let of_lane = |lane: &Lane| {
+        let lane_deadline = |lane: &Lane| {
             self.next_tick_at(lane)
                 .min(lane.next_ready_announcement())
                 .min(lane.reminder.map_or(NEVER, |it| it.1))
         };
         [
-            retry(desk.commands.has_queued(), desk.commands.next_send_at()),
-            retry(desk.reads.has_queued(), desk.reads.backoff_until()),
+            retry(work.commands.has_queued(), work.commands.next_send_at()),
+            retry(work.reads.has_queued(), work.reads.backoff_until()),
             self.membership_deadline(context),
             self.snapshots.deadline(context),
         ]
         .into_iter()
-        .chain(self.lanes.iter().map(of_lane))
+        .chain(self.lanes.iter().map(lane_deadline))
         .fold(NEVER, Time::min)
     }
 
@@ -457,8 +458,8 @@ impl Replica {
     }
 
     pub(super) fn close(mut self, reason: &Reason) {
-        self.applying.close(reason);
-        self.steering.close(reason);
+        self.applying.abandon_entry(reason);
+        self.steering.fail_waiters(reason);
         self.snapshots.close(reason);
     }
 }

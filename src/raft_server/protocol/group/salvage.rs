@@ -8,9 +8,9 @@ use super::lane::{entries_after, snapshot_meta};
 use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::parts::StoredLog;
-use crate::protocol::image::SnapshotHeader;
 use crate::protocol::machine::Machine;
 use crate::protocol::payload::Payload;
+use crate::protocol::snapshot::SnapshotHeader;
 
 /// Applies the commands of all lanes, in the merged order, to a machine that was restored from the snapshot.
 pub(super) fn replay_logs(
@@ -29,7 +29,7 @@ pub(super) fn replay_logs(
             }
             Payload::Change(change) => {
                 if let Ok(Some(seen)) =
-                    roster.apply(&change, header.charter.founding.lanes, |_| false)
+                    roster.apply(&change, header.founding.config.lanes, |_| false)
                 {
                     machine.members_changed(&seen, index)?;
                 }
@@ -43,7 +43,7 @@ pub(super) fn replay_logs(
 pub(super) fn unapplied_entries(header: &SnapshotHeader, logs: Vec<StoredLog>) -> Vec<Entry> {
     let lanes = header.cut.lanes.values().zip(logs);
     merge_entries(lanes.flat_map(|(point, log)| {
-        entries_after(&snapshot_meta(&header.charter, point), log.entries)
+        entries_after(&snapshot_meta(&header.founding, point), log.entries)
     }))
 }
 

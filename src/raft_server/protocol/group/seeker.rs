@@ -24,9 +24,9 @@ use crate::api::error::{ConfigError, Reason};
 use crate::api::members::{Address, Members};
 use crate::parts::StoredLog;
 use crate::protocol::context::Context;
-use crate::protocol::frame::{GroupInfo, HostMsg, Sender};
-use crate::protocol::image::{BodyKind, SnapshotHeader};
+use crate::protocol::frame::{GroupInfo, HostMsg, SenderInfo};
 use crate::protocol::roster::FoundingRecord;
+use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
 
 #[derive(Clone)]
 pub(super) struct Discovery {
@@ -35,7 +35,7 @@ pub(super) struct Discovery {
     possible_members: BTreeSet<Address>,
     /// The founding members that have reported having no stored state for the group.
     empty_founders: BTreeSet<NodeId>,
-    earliest_creation: Time,
+    may_create_at: Time,
     next_query_at: Time,
     /// A member's description of the group that lists this host, once received.
     group_info: Option<GroupInfo>,
@@ -45,21 +45,21 @@ pub(super) struct Discovery {
 
 /// The initial state that a server stores before it participates in a group.
 pub(super) struct InitialState {
-    /// The state before the group's first entry.
+    /// The header of the empty snapshot that precedes the group's first entry.
     pub header: SnapshotHeader,
     pub doubt: Doubt,
     /// The description received from a member. `None` if this server creates the group.
-    pub description: Option<GroupInfo>,
+    pub group_info: Option<GroupInfo>,
 }
 
 impl Discovery {
-    pub(super) fn new(bootstrap: Bootstrap, rumour: Option<Address>) -> Self {
-        let (possible_members, empty_founders) = (rumour.into_iter().collect(), BTreeSet::new());
+    pub(super) fn new(bootstrap: Bootstrap, hint: Option<Address>) -> Self {
+        let (possible_members, empty_founders) = (hint.into_iter().collect(), BTreeSet::new());
         Self {
             bootstrap,
             possible_members,
             empty_founders,
-            earliest_creation: Time(0),
+            may_create_at: Time(0),
             next_query_at: Time(0),
             group_info: None,
             tombstone_members: None,
@@ -76,15 +76,15 @@ impl Discovery {
         context: &Context,
         tombstone: Option<SnapshotHeader>,
     ) -> Result<(), ConfigError> {
-        self.earliest_creation = context.after_timeouts(1);
+        self.may_create_at = context.after_timeouts(1);
         let founding = match &self.bootstrap {
             Bootstrap::Create(founding) => founding,
             Bootstrap::Join(contacts) => {
                 return contacts.iter().try_for_each(|it| context.check_address(it));
             }
         };
-        if let Some(SnapshotHeader { charter, roster, .. }) = tombstone
-            && (charter.founding == *founding || roster.is_imported())
+        if let Some(SnapshotHeader { founding: charter, roster, .. }) = tombstone
+            && (charter.config == *founding || roster.is_imported())
             && roster.voters_not_in(&founding.members).next().is_some()
         {
             self.possible_members.extend(roster.voters_not_in(&founding.members).cloned());
@@ -107,14 +107,14 @@ impl Discovery {
         &mut self,
         context: &mut Context,
         group: GroupId,
-        sender: &Sender<'_>,
-        note: HostMsg<'_>,
+        sender: &SenderInfo<'_>,
+        message: HostMsg<'_>,
     ) -> Result<(), Reason> {
         let founding = if let Bootstrap::Create(it) = &self.bootstrap { Some(it) } else { None };
-        if matches!(note, HostMsg::Uninitialized(_) | HostMsg::NotRunning) {
+        if matches!(message, HostMsg::Uninitialized(_) | HostMsg::NotRunning) {
             self.possible_members.remove(&sender.address.into());
         }
-        match (note, founding) {
+        match (message, founding) {
             (HostMsg::Discover { .. }, _) => {
                 let answer = HostMsg::Uninitialized(
                     founding.filter(|_| self.successor_members(context).is_none()).cloned(),
@@ -133,13 +133,13 @@ impl Discovery {
             }
             (HostMsg::GroupInfo(description), _) => {
                 let members = &description.roster.members;
-                let is_founder = founding.is_some_and(|it| *it == description.charter.founding);
+                let is_founder = founding.is_some_and(|it| *it == description.founding.config);
                 match includes_this_host(context, members) {
                     Ok(true) => self.group_info = Some(*description),
-                    Ok(false) if description.is_complete && is_founder => {
+                    Ok(false) if description.has_converged && is_founder => {
                         return Err(Reason::NotAMember);
                     }
-                    Err(error) if description.is_complete => return Err(Reason::Config(error)),
+                    Err(error) if description.has_converged => return Err(Reason::Config(error)),
                     // The sender may lag or be a former member. The group exists, so ask the members that it lists.
                     _ => {
                         let others = members
@@ -164,21 +164,21 @@ impl Discovery {
     ) -> Option<InitialState> {
         let own = context.node();
         if let Some(description) = self.group_info.take() {
-            let charter = description.charter.clone();
+            let record = description.founding.clone();
             // If the group may have held elections, a founding voter may have lost votes and must not trust the initial
             // members.
             let has_voted =
-                description.has_begun && charter.founding.members.voters.contains_key(&own);
+                description.may_have_voted && record.config.members.voters.contains_key(&own);
             let doubt = if has_voted { Doubt::Votes } else { Doubt::Blank };
-            return Some(InitialState::new(group, charter, doubt, Some(description)));
+            return Some(InitialState::new(group, record, doubt, Some(description)));
         }
         if let Bootstrap::Create(founding) = &self.bootstrap
             && self.may_create_group(context, &founding.members)
         {
             tracing::info!(node = %own, %group, members = %founding.members, "founding the group");
-            let charter =
-                FoundingRecord { identity: context.random.u64(..), founding: founding.clone() };
-            return Some(InitialState::new(group, charter, Doubt::Blank, None));
+            let record =
+                FoundingRecord { identity: context.random.u64(..), config: founding.clone() };
+            return Some(InitialState::new(group, record, Doubt::Blank, None));
         }
         if context.now >= self.next_query_at {
             self.next_query_at = context.now + Micros(2 * context.heartbeat_interval.0);
@@ -220,7 +220,7 @@ impl Discovery {
             && voters.all(|voter| self.empty_founders.contains(voter))
             && self.possible_members.is_empty()
             && self.successor_members(context).is_none()
-            && context.now >= self.earliest_creation
+            && context.now >= self.may_create_at
     }
 }
 
@@ -245,15 +245,21 @@ fn includes_this_host(context: &Context, members: &Members) -> Result<bool, Conf
 impl InitialState {
     fn new(
         group: GroupId,
-        charter: FoundingRecord,
+        founding: FoundingRecord,
         doubt: Doubt,
-        description: Option<GroupInfo>,
+        group_info: Option<GroupInfo>,
     ) -> Self {
-        let (roster, cut) = (charter.first_roster(), Cut::first(charter.log_ids(group)));
+        let (roster, cut) = (founding.first_roster(), Cut::first(founding.log_ids(group)));
         Self {
-            header: SnapshotHeader { charter, roster, commands: 0, cut, contents: BodyKind::PLAIN },
+            header: SnapshotHeader {
+                founding,
+                roster,
+                commands: 0,
+                cut,
+                contents: BodyKind::PLAIN,
+            },
             doubt,
-            description,
+            group_info,
         }
     }
 

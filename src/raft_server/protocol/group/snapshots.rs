@@ -7,8 +7,8 @@ use sunstar_base::Index;
 use sunstar_merge::Cut;
 use sunstar_raft::Input;
 
-use super::desk::Backlog;
 use super::lane::{Lane, snapshot_meta};
+use super::pending_work::Backlog;
 use super::replica::Replica;
 use super::state::snapshots::{WriteState, log_bytes_per_group};
 use crate::api::error::Reason;
@@ -16,17 +16,17 @@ use crate::parts::Record;
 use crate::protocol::calls::Callback;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
-use crate::protocol::image::{BodyKind, SnapshotHeader, StoredSnapshot};
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::machine::RecordSink;
+use crate::protocol::snapshot::{BodyKind, SnapshotHeader, StoredSnapshot};
 
 impl Replica {
     pub(super) fn request_snapshot(&mut self, done: Callback<()>) {
         self.snapshots.waiters.push((self.merge.index(), done));
     }
 
-    pub(super) fn advance_snapshots(&mut self, context: &mut Context, desk: &mut Backlog) {
-        self.advance_transfers(context, desk);
+    pub(super) fn advance_snapshots(&mut self, context: &mut Context, work: &mut Backlog) {
+        self.advance_transfers(context, work);
         let snapshots = &mut self.snapshots;
         let stored = snapshots.stored.header.cut.index;
         for (_, done) in snapshots.waiters.extract_if(.., |(index, _)| *index <= stored) {
@@ -37,23 +37,23 @@ impl Replica {
             && (is_due || !snapshots.waiters.is_empty())
             && !self.applying.is_mid_entry()
         {
-            snapshots.idle_at = NEVER;
+            snapshots.idle_sync_at = NEVER;
             snapshots.writing = WriteState::Saving(snapshots.log_bytes);
             let contents =
                 self.machine.stored().map_or(BodyKind::PLAIN, |_| BodyKind::StoredByMachine);
             let (header, records) =
                 (SnapshotHeader { contents, ..self.snapshot_header() }, self.machine.checkpoint());
-            desk.begin_job(context, |wanted| Job::Save(Box::new(header), records, wanted));
+            work.begin_job(context, |wanted| Job::Save(Box::new(header), records, wanted));
         }
     }
 
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         assert!(self.can_snapshot(), "the cut would not be that of the state");
-        let (charter, roster, commands) =
-            (self.charter.clone(), self.roster.clone(), self.commands);
+        let (founding, roster, commands) =
+            (self.charter.clone(), self.roster.clone(), self.applied_count);
         let extra_commands = self.machine.stored().map_or(0, |stored| stored - commands);
         let contents = BodyKind::Records { extra_commands };
-        SnapshotHeader { charter, roster, commands, cut: self.merge.cut(), contents }
+        SnapshotHeader { founding, roster, commands, cut: self.merge.cut(), contents }
     }
 
     pub(super) fn can_snapshot(&self) -> bool {
@@ -62,20 +62,20 @@ impl Replica {
 
     /// Whether an on-disk machine is being replaced by a snapshot. Commands wait, since the new state could lack them.
     pub(super) fn is_loading(&self) -> bool {
-        matches!(&self.snapshots.writing, WriteState::Fetching(it) if it.is_whole)
+        matches!(&self.snapshots.writing, WriteState::Fetching(it) if it.is_complete)
             && self.machine.stored().is_some()
     }
 
     pub(super) fn on_job_done(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         report: JobResult,
     ) -> Result<(), Reason> {
         let written = match report {
-            JobResult::Save(saved) => saved.map(|image| (image, None)),
+            JobResult::Save(saved) => saved.map(|snapshot| (snapshot, None)),
             JobResult::ReceiveSnapshot(received) => {
-                received.map(|(image, machine)| (image, Some(machine)))
+                received.map(|(snapshot, machine)| (snapshot, Some(machine)))
             }
             JobResult::SendSnapshot(Ok(()) | Err(Reason::Stopped)) | JobResult::Export => {
                 return Ok(());
@@ -100,12 +100,12 @@ impl Replica {
         };
         let writing = std::mem::replace(&mut self.snapshots.writing, WriteState::Idle);
         match written {
-            Ok((image, machine)) => {
+            Ok((snapshot, machine)) => {
                 if let WriteState::Saving(covered) = writing {
                     self.snapshots.log_bytes -= covered;
                     self.snapshots.counts.taken += 1;
                 }
-                self.adopt_snapshot(context, desk, image, machine);
+                self.adopt_snapshot(context, work, snapshot, machine);
             }
             Err(Reason::Stopped) => {}
             // A failed snapshot loses no data because the logs are intact, so a full disk need not stop the server.
@@ -124,33 +124,33 @@ impl Replica {
     fn adopt_snapshot(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
-        image: StoredSnapshot,
+        work: &mut Backlog,
+        snapshot: StoredSnapshot,
         machine: Option<Box<dyn RecordSink>>,
     ) {
-        self.drain_output(context, desk);
-        let header = &image.header;
+        self.drain_output(context, work);
+        let header = &snapshot.header;
         if let Some(machine) = machine
             && self.merge.install(header.cut.clone())
         {
-            tracing::info!(node = %context.node(), group = %self.id, bytes = image.bytes, "installed a snapshot");
+            tracing::info!(node = %context.node(), group = %self.id, bytes = snapshot.bytes, "installed a snapshot");
             machine.install();
             self.snapshots.counts.installed += 1;
-            self.applying.close(&Reason::SnapshotInstalled);
-            (self.commands, self.roster) = (header.commands, header.roster.clone());
+            self.applying.abandon_entry(&Reason::SnapshotInstalled);
+            (self.applied_count, self.roster) = (header.commands, header.roster.clone());
             self.snapshots.log_bytes = 0;
             for lane in &mut self.lanes {
-                lane.merged =
+                lane.merged_config =
                     snapshot_meta(&self.charter, &header.cut.lanes[&lane.log]).configuration;
             }
             self.roster_changed(context);
-            desk.commands.snapshot_installed();
+            work.commands.snapshot_installed();
         }
-        let previous = std::mem::replace(&mut self.snapshots.stored, image).header.cut;
+        let previous = std::mem::replace(&mut self.snapshots.stored, snapshot).header.cut;
         self.snapshots.is_unreadable = false;
         for at in 0..self.lanes.len() {
             if !self.skip_to_snapshot(context, at) {
-                self.compact(context, desk, at, &previous);
+                self.compact(context, work, at, &previous);
             }
         }
     }
@@ -169,9 +169,9 @@ impl Replica {
         lane.committed_term = term;
         let follows = lane.raft.term_at(index) == Some(term);
         let members = snapshot.configuration.voters.iter().copied();
-        let anybody =
+        let any_peer =
             members.chain(lane.raft.configuration().members()).find(|&it| it != context.node());
-        let from = lane.raft.leader().or(anybody).unwrap_or(context.node());
+        let from = lane.raft.leader().or(any_peer).unwrap_or(context.node());
         lane.step(context, Input::SnapshotInstalled { from, snapshot });
         // Do not rewrite the entries that Raft keeps: they are already stored, and a torn reset-and-rewrite would lose
         // them.
@@ -184,7 +184,7 @@ impl Replica {
         true
     }
 
-    fn compact(&mut self, context: &mut Context, desk: &mut Backlog, at: usize, previous: &Cut) {
+    fn compact(&mut self, context: &mut Context, work: &mut Backlog, at: usize, previous: &Cut) {
         let lane = &self.lanes[at];
         let snapshot =
             snapshot_meta(&self.charter, &self.snapshots.stored.header.cut.lanes[&lane.log]);
@@ -207,7 +207,7 @@ impl Replica {
         context.journal.stage(lane.log, Record::Trim(snapshot.index));
         self.lanes[at].step(context, Input::Compacted { snapshot, keep_from });
         if is_on_disk && fetching.is_some() {
-            self.spill(context, desk, at, trailing);
+            self.spill(context, work, at, trailing);
         }
     }
 }

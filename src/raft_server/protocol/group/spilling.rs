@@ -5,7 +5,7 @@
 use sunstar_base::Index;
 use sunstar_raft::{EntriesRequest, Entry, Input};
 
-use super::desk::Backlog;
+use super::pending_work::Backlog;
 use super::replica::Replica;
 use super::state::spills::SpilledRange;
 use crate::parts::Spill;
@@ -20,7 +20,7 @@ impl Replica {
     pub(super) fn spill(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         at: usize,
         last: Index,
     ) {
@@ -30,7 +30,7 @@ impl Replica {
         let bytes = entries().map(|entry| entry.cost() as u64).sum();
         let is_enough = bytes >= SPILL_BYTES_MIN;
         if is_enough && lane.spills.writing.is_none() && !context.journal.is_full() {
-            desk.begin_job(context, |_| Job::Spill(at, entries().cloned().collect()));
+            work.begin_job(context, |_| Job::Spill(at, entries().cloned().collect()));
             lane.spills.writing = Some(SpilledRange { indexes: first..=last, bytes });
         }
     }
@@ -70,7 +70,7 @@ impl Replica {
     }
 
     /// Starts reading the spilled entries that a lane needs to send.
-    pub(super) fn read_spilled(&mut self, context: &mut Context, desk: &mut Backlog, at: usize) {
+    pub(super) fn read_spilled(&mut self, context: &mut Context, work: &mut Backlog, at: usize) {
         for request in std::mem::take(&mut self.lanes[at].output.entries_wanted) {
             match self.lanes[at]
                 .spills
@@ -79,7 +79,7 @@ impl Replica {
                 .find(|it| it.0.indexes.contains(&request.from))
             {
                 Some((_, spill)) => {
-                    desk.begin_job(context, |_| Job::ReadSpill(at, request, spill.clone()));
+                    work.begin_job(context, |_| Job::ReadSpill(at, request, spill.clone()));
                 }
                 None => self.spill_read_completed(context, at, request, Vec::new()),
             }

@@ -26,7 +26,7 @@ impl Replica {
             unreachable: nodes.filter(|&node| !self.can_reach(context, node)).collect(),
             members,
             lanes: self.lanes.iter().map(Lane::status).collect(),
-            applied: self.commands,
+            applied: self.applied_count,
             snapshot: self.snapshots.stored.header.commands,
         }
     }
@@ -50,13 +50,13 @@ impl Replica {
                     lag,
                     is_reachable: self.can_reach(context, node),
                     is_fetching:
-                        self.snapshots.sendings.get(&node).is_some_and(|it| !it.is_complete()),
+                        self.snapshots.outgoing.get(&node).is_some_and(|it| !it.is_complete()),
                 }));
             }
         }
         let counts = &self.snapshots.counts;
         Metrics {
-            applied: self.commands,
+            applied: self.applied_count,
             unapplied_entries: self.merge.waiting() as u64,
             log_bytes: self.lanes.iter().map(|lane| lane.raft.entries_bytes() as u64).sum(),
             leader_changes: self.lanes.iter().map(|lane| lane.leader_changes).sum(),

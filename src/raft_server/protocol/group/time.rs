@@ -18,17 +18,17 @@ impl Replica {
             self.lanes.iter().map(|lane| lane.raft.last_timestamp()).max().unwrap_or_default();
         self.clock.observe(context.now, last);
         // Only leaders adjust the log clock, because a follower may lack the voters' clock readings and keep a wrong time.
-        if context.now >= self.date_at && self.lanes.iter().any(Lane::is_leader) {
+        if context.now >= self.clock_sync_at && self.lanes.iter().any(Lane::is_leader) {
             let voters = &self.lanes[0].raft.configuration().voters;
             let mut others = voters.iter().copied().filter(|&node| node != context.node());
             let dates =
                 others.clone().filter_map(|node| context.peers.wall_time(context.now, node));
-            let median = lower_middle(dates.chain([context.wall]).collect());
-            let is_heard =
+            let median = lower_middle(dates.chain([context.wall_time]).collect());
+            let has_contact =
                 others.clone().next().is_none() || others.any(|node| context.peers.is_up(node));
-            if let Some(date) = median.filter(|_| is_heard) {
+            if let Some(date) = median.filter(|_| has_contact) {
                 self.clock.approach(context.now, date);
-                self.date_at = context.now + context.heartbeat_interval;
+                self.clock_sync_at = context.now + context.heartbeat_interval;
             }
         }
         self.clock.read(context.now)

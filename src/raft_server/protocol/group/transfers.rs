@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use sunstar_base::{Index, Micros, NodeId};
 use sunstar_raft::Input;
 
-use super::desk::Backlog;
 use super::lane::Lane;
+use super::pending_work::Backlog;
 use super::replica::Replica;
 use super::state::snapshots::WriteState;
 use super::state::transfers::{IDLE_ELECTION_TIMEOUTS_MAX, IncomingSnapshot, OutgoingSnapshot};
@@ -21,9 +21,9 @@ use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
 use crate::protocol::frame::GroupMsg;
-use crate::protocol::image::{BodyKind, SnapshotHeader};
 use crate::protocol::jobs::{Job, Pipe};
 use crate::protocol::link::DedupKey;
+use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
 
 impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
@@ -37,37 +37,37 @@ impl Replica {
     pub(super) fn handle_snapshot_offer(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         from: NodeId,
         lane: u16,
-        place: Index,
-        merged: Index,
+        lane_index: Index,
+        merged_index: Index,
     ) {
         let at = usize::from(lane);
         if at >= self.lanes.len() {
             return;
         }
-        self.drain_output(context, desk);
+        self.drain_output(context, work);
         self.skip_to_snapshot(context, at);
-        if !self.lanes[at].raft.wants_snapshot(place) {
+        if !self.lanes[at].raft.wants_snapshot(lane_index) {
             return self.lanes[at].step(context, Input::SnapshotRefused { from });
         }
         if matches!(self.snapshots.writing, WriteState::Idle)
-            && merged > self.merge.index()
+            && merged_index > self.merge.index()
             && context.now >= self.snapshots.retry_at
             && context.transfers.may_receive()
         {
-            let transfer = context.random.u64(..);
+            let transfer_id = context.random.u64(..);
             self.snapshots.writing = WriteState::Fetching(IncomingSnapshot {
                 from,
-                transfer,
+                transfer_id,
                 sequence: 0,
-                is_whole: false,
-                merged,
+                is_complete: false,
+                merged_index,
                 pipe: None,
                 silent_since: None,
-                again_at: context.now,
-                tell_at: context.now,
+                retry_at: context.now,
+                report_at: context.now,
             });
         }
     }
@@ -75,20 +75,20 @@ impl Replica {
     pub(super) fn handle_chunk(
         &mut self,
         context: &mut Context,
-        desk: &mut Backlog,
+        work: &mut Backlog,
         number: (u64, u64),
         bytes: &[u8],
     ) -> Result<(), Reason> {
         let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return Ok(()) };
         let is_next =
-            number == (fetching.transfer, fetching.sequence) && fetching.silent_since.is_some();
+            number == (fetching.transfer_id, fetching.sequence) && fetching.silent_since.is_some();
         if !is_next || bytes.len() > CHUNK_BYTES_MAX {
             return Ok(());
         }
         (fetching.sequence, fetching.silent_since) = (fetching.sequence + 1, None);
-        fetching.is_whole = bytes.is_empty();
+        fetching.is_complete = bytes.is_empty();
         if let Some(pipe) = &fetching.pipe {
-            if fetching.merged <= self.merge.index() && self.machine.stored().is_some() {
+            if fetching.merged_index <= self.merge.index() && self.machine.stored().is_some() {
                 // The applied log has reached the snapshot's index, so loading the snapshot would roll an on-disk
                 // machine back.
                 self.snapshots.writing = WriteState::Abandoned;
@@ -98,7 +98,7 @@ impl Replica {
             return Ok(());
         }
         let header = SnapshotHeader::decode(bytes)?;
-        let is_newer = header.charter == self.charter
+        let is_newer = header.founding == self.charter
             && header.cut.newest.base() == self.id
             && header.cut.index > self.merge.index();
         // Only an on-disk machine can load a state that is newer than its snapshot header, because it skips applied
@@ -109,10 +109,10 @@ impl Replica {
             return Ok(());
         }
         let (ours, theirs) = Pipe::pair();
-        (fetching.pipe, fetching.merged) = (Some(ours), header.cut.index);
+        (fetching.pipe, fetching.merged_index) = (Some(ours), header.cut.index);
         context.transfers.receiving.push(self.id);
         let machine = (self.machine.clone(), context.new_snapshot_id());
-        desk.begin_job(context, |_| Job::ReceiveSnapshot(Box::new(header), machine, theirs));
+        work.begin_job(context, |_| Job::ReceiveSnapshot(Box::new(header), machine, theirs));
         Ok(())
     }
 
@@ -124,40 +124,40 @@ impl Replica {
         sequence: u64,
     ) {
         self.record_fetch_progress(context, from, transfer, sequence);
-        let sendings = &mut self.snapshots.sendings;
-        if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer != transfer) {
+        let sendings = &mut self.snapshots.outgoing;
+        if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer_id != transfer) {
             let (pipe, theirs) = Pipe::pair();
-            let cut = self.snapshots.stored.header.cut.clone();
-            let (count, last, ends_at) =
+            let merge_position = self.snapshots.stored.header.cut.clone();
+            let (chunks_sent, last_chunk, expires_at) =
                 (0, Vec::new(), context.after_timeouts(IDLE_ELECTION_TIMEOUTS_MAX));
             let outgoing = OutgoingSnapshot {
-                transfer,
-                cut,
+                transfer_id: transfer,
+                merge_position,
                 pipe,
-                unbegun: Some(theirs),
-                count,
-                last,
-                is_next_wanted: false,
-                ends_at,
+                job_pipe: Some(theirs),
+                chunks_sent,
+                last_chunk,
+                is_next_requested: false,
+                expires_at,
             };
             sendings.insert(from, outgoing);
         }
-        let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer == transfer) else {
+        let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer_id == transfer) else {
             return;
         };
         // Only a leader reports the chunk as still being read: if an ex-leader's disk hangs, the follower must try the
         // new one.
-        let is_reading = sending.is_next_wanted
+        let is_reading = sending.is_next_requested
             && !sending.pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
-        sending.is_next_wanted |= sequence == sending.count;
+        sending.is_next_requested |= sequence == sending.chunks_sent;
         if is_reading
             || context
                 .outbox
                 .is_in_flight(from, DedupKey::Chunk { transfer_id: transfer, sequence })
         {
             self.send(context, from, GroupMsg::ChunkPending { transfer_id: transfer });
-        } else if sending.count.checked_sub(1) == Some(sequence) {
+        } else if sending.chunks_sent.checked_sub(1) == Some(sequence) {
             self.send_last_chunk(context, from);
         }
     }
@@ -165,7 +165,7 @@ impl Replica {
     /// Resets the fetch timeout, because the sender reports that the next chunk is still pending.
     pub(super) fn record_chunk_pending(&mut self, context: &Context, transfer: u64) {
         if let WriteState::Fetching(fetching) = &mut self.snapshots.writing
-            && fetching.transfer == transfer
+            && fetching.transfer_id == transfer
         {
             fetching.silent_since = fetching.silent_since.and(Some(context.now));
         }
@@ -174,33 +174,30 @@ impl Replica {
     /// Periodically reports fetch progress to the snapshot's sender and to all lanes' leaders.
     fn send_fetch_progress(&mut self, context: &mut Context) {
         let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return };
-        if context.now >= fetching.tell_at {
-            fetching.tell_at = context.after_timeouts(1);
-            let IncomingSnapshot { from, transfer, sequence, .. } = *fetching;
+        if context.now >= fetching.report_at {
+            fetching.report_at = context.after_timeouts(1);
+            let IncomingSnapshot { from, transfer_id, sequence, .. } = *fetching;
             let followed = self.lanes.iter().filter(|lane| !lane.is_leader());
             let leaders = followed.filter_map(|lane| lane.raft.leader());
             for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
-                self.send(
-                    context,
-                    node,
-                    GroupMsg::FetchProgress { transfer_id: transfer, chunks: sequence },
-                );
+                self.send(context, node, GroupMsg::FetchProgress { transfer_id, chunks: sequence });
             }
         }
     }
 
-    pub(super) fn advance_transfers(&mut self, context: &mut Context, desk: &mut Backlog) {
-        self.snapshots.sendings.retain(|_, sending| sending.ends_at > context.now);
+    pub(super) fn advance_transfers(&mut self, context: &mut Context, work: &mut Backlog) {
+        self.snapshots.outgoing.retain(|_, sending| sending.expires_at > context.now);
         self.expire_laggards(context);
         self.drop_spills(context);
         self.send_fetch_progress(context);
-        self.start_send_jobs(context, desk);
+        self.start_send_jobs(context, work);
         let mut served = Vec::new();
-        for (&node, sending) in self.snapshots.sendings.iter_mut().filter(|it| it.1.is_next_wanted)
+        for (&node, sending) in
+            self.snapshots.outgoing.iter_mut().filter(|it| it.1.is_next_requested)
         {
             if let Some(chunk) = sending.pipe.pop() {
-                (sending.count, sending.last, sending.is_next_wanted) =
-                    (sending.count + 1, chunk, false);
+                (sending.chunks_sent, sending.last_chunk, sending.is_next_requested) =
+                    (sending.chunks_sent + 1, chunk, false);
                 served.push(node);
             }
         }
@@ -211,15 +208,15 @@ impl Replica {
     }
 
     /// Starts jobs for requested transfers. An in-memory machine sends its stored snapshot; an on-disk one takes a new one.
-    fn start_send_jobs(&mut self, context: &mut Context, desk: &mut Backlog) {
+    fn start_send_jobs(&mut self, context: &mut Context, work: &mut Backlog) {
         let is_on_disk = self.machine.stored().is_some();
         while context.transfers.may_send()
             && (!is_on_disk || self.can_snapshot())
             && let Some((pipe, cut)) = self
                 .snapshots
-                .sendings
+                .outgoing
                 .values_mut()
-                .find_map(|it| Some((it.unbegun.take()?, &mut it.cut)))
+                .find_map(|it| Some((it.job_pipe.take()?, &mut it.merge_position)))
         {
             *cut = if is_on_disk {
                 self.merge.cut()
@@ -231,23 +228,29 @@ impl Replica {
             });
             self.snapshots.counts.sent += 1;
             context.transfers.sending.push(self.id);
-            desk.begin_job(context, |_| Job::SendSnapshot(taken, pipe));
+            work.begin_job(context, |_| Job::SendSnapshot(taken, pipe));
         }
     }
 
     fn send_last_chunk(&self, context: &mut Context, to: NodeId) {
-        let OutgoingSnapshot { transfer, count, last, .. } = &self.snapshots.sendings[&to];
-        let chunk = GroupMsg::Chunk { transfer_id: *transfer, sequence: count - 1, bytes: last };
+        let OutgoingSnapshot { transfer_id, chunks_sent, last_chunk, .. } =
+            &self.snapshots.outgoing[&to];
+        let chunk = GroupMsg::Chunk {
+            transfer_id: *transfer_id,
+            sequence: chunks_sent - 1,
+            bytes: last_chunk,
+        };
         self.send(context, to, chunk);
     }
 
     fn fetch_next(&mut self, context: &mut Context) {
         let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return };
-        let (from, transfer_id, sequence) = (fetching.from, fetching.transfer, fetching.sequence);
+        let (from, transfer_id, sequence) =
+            (fetching.from, fetching.transfer_id, fetching.sequence);
         let is_busy =
-            fetching.is_whole || fetching.pipe.as_ref().is_some_and(|it| !it.has_capacity());
+            fetching.is_complete || fetching.pipe.as_ref().is_some_and(|it| !it.has_capacity());
         let is_repeat = fetching.silent_since.is_some();
-        if is_busy || is_repeat && context.now < fetching.again_at {
+        if is_busy || is_repeat && context.now < fetching.retry_at {
             return;
         }
         // Back off exponentially, because a leader before 0.1.5 answers each retry with another copy of the chunk.
@@ -255,7 +258,7 @@ impl Replica {
         let left = Micros(
             (IDLE_ELECTION_TIMEOUTS_MAX * context.election_timeout.0).saturating_sub(silence.0),
         );
-        fetching.again_at = context.now + silence.max(context.election_timeout).min(left);
+        fetching.retry_at = context.now + silence.max(context.election_timeout).min(left);
         let has_job = fetching.pipe.is_some();
         if left.0 == 0 || is_repeat && !self.can_reach(context, from) {
             self.snapshots.writing = if has_job { WriteState::Abandoned } else { WriteState::Idle };

@@ -17,7 +17,7 @@ const LEADER: NodeId = NodeId(2);
 const TERM: Term = Term(3);
 const TRANSFER: u64 = 7;
 /// The most bytes restored in one event-loop turn. A chunk may exceed its nominal size by one record.
-const TURN_BYTES_MAX: u64 = (BYTES_PER_TURN + PIECE_BYTES + (1 << 10)) as u64;
+const TURN_BYTES_MAX: u64 = (BYTES_PER_TURN + CHUNK_BYTES + (1 << 10)) as u64;
 
 fn config() -> ReactorConfig {
     ReactorConfig {
@@ -72,8 +72,8 @@ impl Follower {
         self.reactor.step(self.now, Input::PeerFrame { from, frame: &frame });
     }
 
-    fn receive_chunks(&mut self, group: GroupId, pieces: &[(u64, Vec<u8>, bool)]) {
-        for (offset, data, last) in pieces {
+    fn receive_chunks(&mut self, group: GroupId, chunks: &[(u64, Vec<u8>, bool)]) {
+        for (offset, data, last) in chunks {
             let (transfer, index, term) = (TRANSFER, Index(9), Term(2));
             let (offset, last) = (*offset, *last);
             let body = PeerBody::SnapshotChunk { transfer, index, term, offset, last, data };
@@ -122,24 +122,24 @@ fn snapshot_chunks(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
     let identity = wal::LogOwner { cluster, node: LEADER, incarnation: Incarnation(2), core };
     let members = Configuration::new([1, 2, 3].map(NodeId));
     let mut stream = SnapshotStream::new(identity, group, &machine, &members);
-    let (mut pieces, mut offset) = (Vec::new(), 0);
+    let (mut chunks, mut offset) = (Vec::new(), 0);
     loop {
         let (bytes, last) = stream.next_chunk();
         let next = offset + bytes.len() as u64;
-        pieces.push((offset, bytes, last));
+        chunks.push((offset, bytes, last));
         offset = next;
         if last {
-            return pieces;
+            return chunks;
         }
     }
 }
 
 #[test]
 fn each_turn_restores_one_chunk_and_schedules_the_next() {
-    let (mut follower, pieces) = (Follower::new(), snapshot_chunks(G1));
-    let bytes: u64 = pieces.iter().map(|piece| piece.1.len() as u64).sum();
-    assert!(pieces.len() > 6 && bytes > 6 * BYTES_PER_TURN as u64, "{} pieces", pieces.len());
-    follower.receive_chunks(G1, &pieces);
+    let (mut follower, chunks) = (Follower::new(), snapshot_chunks(G1));
+    let bytes: u64 = chunks.iter().map(|chunk| chunk.1.len() as u64).sum();
+    assert!(chunks.len() > 6 && bytes > 6 * BYTES_PER_TURN as u64, "{} pieces", chunks.len());
+    follower.receive_chunks(G1, &chunks);
     let mut turns = 0;
     while !follower.waits_to_be_installed(G1) {
         let before = follower.restored_bytes(G1);
@@ -175,9 +175,9 @@ fn incoming_snapshots_are_restored_round_robin() {
 
 #[test]
 fn an_aborted_snapshot_is_freed_incrementally() {
-    let (mut follower, pieces) = (Follower::new(), snapshot_chunks(G1));
-    follower.receive_chunks(G1, &pieces[..pieces.len() - 1]);
-    while follower.restored_bytes(G1) < pieces[pieces.len() - 1].0 {
+    let (mut follower, chunks) = (Follower::new(), snapshot_chunks(G1));
+    follower.receive_chunks(G1, &chunks[..chunks.len() - 1]);
+    while follower.restored_bytes(G1) < chunks[chunks.len() - 1].0 {
         follower.run_turn();
     }
     // A vote request of a later term ends the old leader's snapshot transfer.
@@ -192,7 +192,7 @@ fn an_aborted_snapshot_is_freed_incrementally() {
             break;
         }
     }
-    let falls = steps.windows(2).map(|pair| pair[0] - pair[1]);
-    assert!(steps[0] > 10_000 && falls.max() <= Some(4_096 + 8), "{steps:?}");
+    let decreases = steps.windows(2).map(|pair| pair[0] - pair[1]);
+    assert!(steps[0] > 10_000 && decreases.max() <= Some(4_096 + 8), "{steps:?}");
     assert!(follower.replica(G1).download.receiver.is_none());
 }

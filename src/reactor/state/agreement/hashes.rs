@@ -42,8 +42,7 @@ const ROUNDS_MAX: u32 = 10;
 pub(crate) struct StateHashes {
     /// The hash request that this replica, as leader, sent last.
     request: Option<HashRequest>,
-    /// The entry after which the hash is to be noted, until that entry is applied. A later request
-    /// replaces an earlier one.
+    /// The unapplied index at which the state hash must be recorded. A later request replaces an earlier one.
     wanted_index: Option<Index>,
     /// The last recorded state hash, with the index of the entry after which it was taken.
     last_recorded: Option<(Index, u64)>,
@@ -68,7 +67,7 @@ struct HashRequest {
     hashes: VecMap<NodeId, u64>,
     /// The members that have no valid hash because they are quarantined.
     quarantined_members: Vec<NodeId>,
-    comparison_result: HashVerdict,
+    comparison_result: HashComparison,
 }
 
 /// The hashes of replicas whose states differ after the same entry.
@@ -81,7 +80,7 @@ pub(crate) struct HashMismatch {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum HashVerdict {
+pub(crate) enum HashComparison {
     #[default]
     Equal,
     /// A majority of the voters has one hash, and some members have another.
@@ -102,10 +101,10 @@ impl StateHashes {
         last: Index,
         members: &[NodeId],
     ) -> Option<(Index, Vec<NodeId>)> {
-        let is_open = |question: &HashRequest| {
-            question.term == term
-                && question.rounds < ROUNDS_MAX
-                && members.iter().any(|&member| !question.has_answered(member))
+        let is_open = |request: &HashRequest| {
+            request.term == term
+                && request.rounds < ROUNDS_MAX
+                && members.iter().any(|&member| !request.has_answered(member))
         };
         if !self.request.as_ref().is_some_and(is_open) {
             if !self.has_uncompared(term, last) {
@@ -113,10 +112,10 @@ impl StateHashes {
             }
             self.request = Some(HashRequest { term, index: last, ..HashRequest::default() });
         }
-        let question = self.request.as_mut().expect("there before, or made above");
-        question.rounds += 1;
-        let unheard = members.iter().copied().filter(|&member| !question.has_answered(member));
-        Some((question.index, unheard.collect()))
+        let request = self.request.as_mut().expect("there before, or made above");
+        request.rounds += 1;
+        let pending = members.iter().copied().filter(|&member| !request.has_answered(member));
+        Some((request.index, pending.collect()))
     }
 
     /// Whether the leader of `term` has entries whose resulting state it has not compared yet.
@@ -135,7 +134,7 @@ impl StateHashes {
         if applied.0 == index {
             self.last_recorded = Some(applied);
         }
-        if let Some((_, hash)) = self.last_recorded.filter(|noted| noted.0 == index) {
+        if let Some((_, hash)) = self.last_recorded.filter(|recorded| recorded.0 == index) {
             return Some(hash);
         }
         self.wanted_index = (applied.0 < index).then_some(index);
@@ -159,11 +158,11 @@ impl StateHashes {
 
     /// Returns the last recorded hash, if it was taken after the entry `index`.
     pub(crate) fn recorded_at(&self, index: Index) -> Option<u64> {
-        self.last_recorded.filter(|noted| noted.0 == index).map(|(_, hash)| hash)
+        self.last_recorded.filter(|recorded| recorded.0 == index).map(|(_, hash)| hash)
     }
 
-    /// Records a member's hash, which is `None` for a quarantined member. Returns the judgement of
-    /// all hashes if it has changed. Members that are down are not waited for.
+    /// Records a member's hash, which is `None` for a quarantined member. Returns the result of comparing all hashes if
+    /// it has changed. Members that are down are not waited for.
     pub(crate) fn add_hash(
         &mut self,
         from: NodeId,
@@ -171,34 +170,34 @@ impl StateHashes {
         hash: Option<u64>,
         configuration: &Configuration,
         is_up: impl Fn(NodeId) -> bool,
-    ) -> Option<HashVerdict> {
-        let question = self.request.as_mut().filter(|question| question.index == index)?;
+    ) -> Option<HashComparison> {
+        let request = self.request.as_mut().filter(|request| request.index == index)?;
         match hash {
-            Some(hash) => _ = question.hashes.insert(from, hash),
-            None if question.quarantined_members.contains(&from) => {}
-            None => question.quarantined_members.push(from),
+            Some(hash) => _ = request.hashes.insert(from, hash),
+            None if request.quarantined_members.contains(&from) => {}
+            None => request.quarantined_members.push(from),
         }
-        let judgement = compare_hashes(&question.hashes, configuration);
+        let comparison = compare_hashes(&request.hashes, configuration);
         let mut expected = configuration.members().filter(|&member| is_up(member));
-        let complete = expected.all(|member| question.has_answered(member));
-        if judgement == HashVerdict::Equal && complete {
+        let complete = expected.all(|member| request.has_answered(member));
+        if comparison == HashComparison::Equal && complete {
             self.agreed_index = index;
         }
-        if judgement == HashVerdict::NoMajority && !complete {
+        if comparison == HashComparison::NoMajority && !complete {
             // A member that has not answered yet may still make a majority.
             return None;
         }
-        self.diverged_members.clone_from(&question.quarantined_members);
-        if let HashVerdict::Diverged { members, .. } = &judgement {
+        self.diverged_members.clone_from(&request.quarantined_members);
+        if let HashComparison::Diverged { members, .. } = &comparison {
             self.diverged_members.extend(members);
         }
-        if judgement == question.comparison_result {
+        if comparison == request.comparison_result {
             return None;
         }
-        question.comparison_result = judgement.clone();
-        let hashes = question.hashes.clone();
+        request.comparison_result = comparison.clone();
+        let hashes = request.hashes.clone();
         self.last_mismatch = Some(HashMismatch { index, hashes });
-        Some(judgement)
+        Some(comparison)
     }
 
     pub(crate) fn record_mismatch(&mut self, index: Index, hashes: VecMap<NodeId, u64>) {
@@ -237,21 +236,24 @@ impl HashRequest {
 }
 
 /// Compares the hashes of a group's members. Only voters count towards a majority.
-fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -> HashVerdict {
+fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -> HashComparison {
     let mut support: VecMap<u64, usize> = VecMap::new();
     for (node, &hash) in hashes {
         *support.entry(hash).or_default() += usize::from(configuration.is_voter(*node));
     }
     if support.len() < 2 || is_planted(PlantedBug::StatesNotCompared) {
-        return HashVerdict::Equal;
+        return HashComparison::Equal;
     }
     let voters = configuration.members().filter(|&node| configuration.is_voter(node)).count();
     match support.into_iter().find(|(_, count)| count * 2 > voters) {
         Some((majority_hash, _)) => {
             let wrong = hashes.iter().filter(|(_, hash)| **hash != majority_hash);
-            HashVerdict::Diverged { majority_hash, members: wrong.map(|(node, _)| *node).collect() }
+            HashComparison::Diverged {
+                majority_hash,
+                members: wrong.map(|(node, _)| *node).collect(),
+            }
         }
-        None => HashVerdict::NoMajority,
+        None => HashComparison::NoMajority,
     }
 }
 

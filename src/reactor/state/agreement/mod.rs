@@ -1,14 +1,14 @@
 //! The state for detecting and repairing a replica that has diverged from its group.
 
 pub(crate) mod hashes;
-mod healing;
+mod repair_backoff;
 
 use sunstar_base::{Index, NodeId, Time};
 use sunstar_raft::SnapshotMeta;
 
 use self::hashes::StateHashes;
-use self::healing::RepairBackoff;
-use super::snapshots::Install;
+use self::repair_backoff::RepairBackoff;
+use super::snapshots::PendingInstall;
 
 /// One replica's state hash comparisons and quarantine status.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(crate) struct DivergenceState {
     /// Set while the replica's state is known to have diverged, or lacks entries that it needs to continue.
     pub quarantine: Option<Box<Quarantine>>,
     /// The backoff state of a diverged replica's requests for its leader's snapshot.
-    pub healing: RepairBackoff,
+    pub repair_backoff: RepairBackoff,
     /// The comparisons of the replica's state hash with the other members'.
     pub hashes: StateHashes,
 }
@@ -34,7 +34,7 @@ impl DivergenceState {
 /// The repair state of a replica that has diverged, or lacks entries that it needs to continue.
 pub(crate) struct Quarantine {
     /// The leader's snapshot, durable on this node, until it is caught up and replaces the quarantined state.
-    pub repair_snapshot: Option<(SnapshotMeta, Install)>,
+    pub repair_snapshot: Option<(SnapshotMeta, PendingInstall)>,
     /// When the group was last seen to have a leader.
     pub leader_seen_at: Time,
 }

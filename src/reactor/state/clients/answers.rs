@@ -9,17 +9,17 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
 use sunstar_wire::map::SlotRun;
 
-use super::heat::HotSpots;
+use super::blocked_clients::BlockedClients;
+use super::hot_spots::HotSpots;
 use super::locality::Locality;
 use super::replies::Replies;
-use super::waits::BlockedClients;
 use crate::messages::requests::Waiter;
-use crate::state::movement::state::GroupState;
+use crate::state::movement::state::GroupSlots;
 use crate::state::skipping::SkippedCommands;
 
 /// Counts for the status page.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct CommandCounters {
     pub commands: u64,
     pub reads: u64,
     pub deduplicated: u64,
@@ -29,15 +29,15 @@ pub(crate) struct Counters {
     pub evicted: u64,
 }
 
-/// Builds answers, which share their reply's buffers, so that an answer costs no allocation.
+/// Executes commands and builds their answers, which share the reply's buffers to avoid allocations.
 #[derive(Default)]
-pub(crate) struct Answers {
+pub(crate) struct CommandExecutor {
     builder: ReplyBuilder,
     /// The number of answers in `builder` that reject a write for lack of memory, excluding repeats for a retry.
     new_oom_rejections: usize,
     pub limits: Limits,
     pub skips: SkippedCommands,
-    pub counters: Counters,
+    pub counters: CommandCounters,
     pub locality: Locality,
     pub write_hotspots: HotSpots,
     pub read_hotspots: HotSpots,
@@ -46,13 +46,13 @@ pub(crate) struct Answers {
 
 /// The header fields shared by all replies of one group.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Header {
+pub(crate) struct ReplyContext {
     pub group: GroupId,
     pub epoch: u64,
     pub leader: Option<NodeId>,
 }
 
-impl Header {
+impl ReplyContext {
     fn reply_head(self, request: u64, outcome: Outcome) -> ReplyHead {
         ReplyHead {
             request,
@@ -65,14 +65,14 @@ impl Header {
     }
 }
 
-impl Answers {
+impl CommandExecutor {
     /// Answers a request with one value that was not read from a key.
     pub(super) fn reply(
         &mut self,
         waiting: Waiter,
         number: i64,
         value: &[u8],
-        context: Header,
+        context: ReplyContext,
         replies: &mut Replies,
     ) {
         let answer = Answer { status: Status::Ok, number, index: Index::ZERO, position: 0 };
@@ -87,7 +87,7 @@ impl Answers {
         waiting: Waiter,
         outcome: Outcome,
         detail: Option<&str>,
-        context: Header,
+        context: ReplyContext,
         replies: &mut Replies,
     ) {
         let head = context.reply_head(waiting.request, outcome);
@@ -100,7 +100,7 @@ impl Answers {
         waiting: Waiter,
         outcome: Outcome,
         elsewhere: &[SlotRun],
-        context: Header,
+        context: ReplyContext,
         replies: &mut Replies,
     ) {
         let head = context.reply_head(waiting.request, outcome);
@@ -110,7 +110,7 @@ impl Answers {
 }
 
 /// A group's slot state and the shard map, which together determine where to redirect a slot that is not served.
-type SlotLocator<'a> = (&'a GroupState, &'a ShardMap);
+type SlotLocator<'a> = (&'a GroupSlots, &'a ShardMap);
 
 /// The number in a `WrongSlot` answer: the group to ask instead, or 0 if that is not known.
 fn redirect_target((slots, map): SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {

@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_kv::first_key;
 use sunstar_wire::client::{FLAG_BY_SLOT, Operations};
 
-use super::heat::HotSpots;
+use super::hot_spots::HotSpots;
 
 /// The minimum number of commands between two samples, because each sample hashes a key.
 const SAMPLE_EVERY: usize = 16;
@@ -31,26 +31,26 @@ pub struct Locality {
 impl Locality {
     /// Counts a frame's commands, and samples one once `SAMPLE_EVERY` commands have run since the last sample.
     #[inline]
-    pub(super) fn record_frame(&mut self, operations: Operations<'_>, heat: &mut HotSpots) {
+    pub(super) fn record_frame(&mut self, operations: Operations<'_>, hot_spots: &mut HotSpots) {
         self.commands_since_sample += operations.len();
         if self.commands_since_sample >= SAMPLE_EVERY {
-            self.sample(operations, heat);
+            self.sample(operations, hot_spots);
         }
     }
 
     /// Samples one of a frame's commands. Its position varies, because pipelines repeat a pattern.
     #[expect(clippy::cast_possible_truncation, reason = "a frame is short")]
-    fn sample(&mut self, mut operations: Operations<'_>, heat: &mut HotSpots) {
+    fn sample(&mut self, mut operations: Operations<'_>, hot_spots: &mut HotSpots) {
         let position = self.samples.wrapping_mul(GOLDEN_RATIO) >> 32;
         let operation = operations.nth((position % operations.len().max(1) as u64) as usize);
         let slot = operation.and_then(|operation| operation.slot());
         if let Some((slot, operation)) = slot.zip(operation) {
             if operation.flags & FLAG_BY_SLOT == 0 {
-                heat.record(slot, operation.key, self.commands_since_sample as u32);
+                hot_spots.record(slot, operation.key, self.commands_since_sample as u32);
             } else {
                 let call = Some(operation.value).filter(|call| call.len() <= PARSED_CALL_BYTES_MAX);
                 let key = call.and_then(|call| first_key(call, slot));
-                heat.record(slot, &key.unwrap_or_default(), self.commands_since_sample as u32);
+                hot_spots.record(slot, &key.unwrap_or_default(), self.commands_since_sample as u32);
             }
         }
         self.samples += 1;

@@ -1,17 +1,17 @@
 //! The client requests pending at a replica, and the replies that a core emits in one event-loop turn.
 
 pub(crate) mod answers;
-pub(crate) mod beat;
-pub(crate) mod heat;
+pub(crate) mod batch_timer;
+pub(crate) mod blocked_clients;
+mod busy_notices;
+pub(crate) mod hot_spots;
 pub(crate) mod locality;
-mod notices;
 pub(crate) mod proposed;
 pub(crate) mod queue;
 pub(crate) mod read_copies;
 pub(crate) mod reads;
 mod replies;
 pub(crate) mod suspension;
-pub(crate) mod waits;
 
 use std::collections::BTreeSet;
 
@@ -20,10 +20,10 @@ use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use self::answers::entries::EntryContext;
-use self::answers::{Answers, Counters, Header};
+use self::answers::{CommandCounters, CommandExecutor, ReplyContext};
 use self::proposed::PendingProposals;
-use self::queue::Queue;
-use self::reads::Reads;
+use self::queue::ProposalQueue;
+use self::reads::PendingReads;
 use self::replies::Replies;
 use self::suspension::Suspension;
 use super::movement::orders::ApplyTarget;
@@ -32,18 +32,18 @@ use crate::messages::requests::{Origin, Waiter};
 
 /// The writes and reads that wait at one replica.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct PendingRequests {
     /// Whether this replica reports every key change, as last announced to caching clients; `None` before the first time.
     pub reports_changes: Option<bool>,
     /// Commands not yet in the log.
-    pub queue: Queue,
+    pub queue: ProposalQueue,
     /// Proposed entries whose outcome is awaited here.
     pub proposed: PendingProposals<Vec<Waiter>>,
-    pub reads: Reads,
+    pub reads: PendingReads,
     pub suspension: Suspension,
 }
 
-impl Requests {
+impl PendingRequests {
     pub(crate) fn has_commands(&self) -> bool {
         !self.queue.is_empty()
     }
@@ -90,7 +90,7 @@ impl Requests {
 /// The replies that the core has produced in the current event-loop turn.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    pub answers: Answers,
+    pub executor: CommandExecutor,
     pub replies: Replies,
 }
 
@@ -100,14 +100,14 @@ impl Outbox {
         &mut self,
         mut hosted: ApplyTarget<'_>,
         entry: &raft::Entry,
-        context: Header,
+        context: ReplyContext,
     ) {
-        let (applying, replies) =
+        let (entry_context, replies) =
             (EntryContext { entry, waiters: &[], context }, &mut self.replies);
-        let mut rest = self.answers.apply(hosted.reborrow(), applying, replies);
+        let mut rest = self.executor.apply(hosted.reborrow(), entry_context, replies);
         while let Some(suspended) = rest {
             hosted.machine.begin_time_slice();
-            rest = self.answers.resume_entry(hosted.reborrow(), applying, suspended, replies);
+            rest = self.executor.resume_entry(hosted.reborrow(), entry_context, suspended, replies);
         }
     }
 
@@ -116,12 +116,12 @@ impl Outbox {
         &mut self,
         waiting: Waiter,
         result: Result<(i64, Vec<u8>), (Outcome, &str)>,
-        context: Header,
+        context: ReplyContext,
     ) {
-        let Self { answers, replies } = self;
+        let Self { executor, replies } = self;
         match result {
-            Ok((number, value)) => answers.reply(waiting, number, &value, context, replies),
-            Err((outcome, why)) => answers.refuse(waiting, outcome, Some(why), context, replies),
+            Ok((number, value)) => executor.reply(waiting, number, &value, context, replies),
+            Err((outcome, why)) => executor.refuse(waiting, outcome, Some(why), context, replies),
         }
     }
 
@@ -144,15 +144,20 @@ impl Outbox {
         self.replies.is_empty()
     }
 
-    pub(crate) fn counters(&self) -> Counters {
-        self.answers.counters
+    pub(crate) fn counters(&self) -> CommandCounters {
+        self.executor.counters
     }
 
     /// Replies with `outcome` to every request in `waiting`: it was rejected here, or its outcome
     /// is unknown.
-    pub(crate) fn refuse_all(&mut self, waiting: &[Waiter], outcome: Outcome, context: Header) {
+    pub(crate) fn refuse_all(
+        &mut self,
+        waiting: &[Waiter],
+        outcome: Outcome,
+        context: ReplyContext,
+    ) {
         for &waiting in waiting {
-            self.answers.refuse(waiting, outcome, None, context, &mut self.replies);
+            self.executor.refuse(waiting, outcome, None, context, &mut self.replies);
         }
     }
 }

@@ -67,12 +67,12 @@ pub(crate) fn payload_of(frame: &[u8]) -> AlignedBuf {
 
 /// One group's proposals, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub(crate) struct ProposalQueue {
     proposals: VecDeque<ProposalParts>,
     bytes: usize,
 }
 
-impl Queue {
+impl ProposalQueue {
     pub(crate) fn is_empty(&self) -> bool {
         self.proposals.is_empty()
     }
@@ -126,7 +126,7 @@ impl Queue {
         Some(parts.join())
     }
 
-    /// Counts `length` more bytes, and returns the proposal that takes them.
+    /// Returns the proposal that the next `length` bytes go into, starting a new one if needed, and counts the bytes.
     fn proposal_for(&mut self, length: usize, entry_max: usize) -> &mut ProposalParts {
         if self.proposals.back().is_none_or(|last| last.bytes + length > entry_max) {
             self.proposals.push_back(ProposalParts::default());
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_large_frame_from_another_core_becomes_the_entry_without_a_copy() {
-        let (mut queue, frame) = (Queue::default(), payload_of(&[1; 16 << 10]));
+        let (mut queue, frame) = (ProposalQueue::default(), payload_of(&[1; 16 << 10]));
         let address = frame.as_ptr();
         queue.push_owned(&[pending_request(1)], frame, ENTRY_BYTES_MAX);
         let mut payload = queue.pop().expect("a proposal").payload;
@@ -162,7 +162,7 @@ mod tests {
         let sizes =
             [64, LARGE_FRAME, 8, 8, 2 * LARGE_FRAME, LARGE_FRAME, ENTRY_BYTES_MAX - 64, 64, 8];
         let frames: Vec<_> = (1..).zip(sizes).map(|(byte, size)| vec![byte; size]).collect();
-        let mut queue = Queue::default();
+        let mut queue = ProposalQueue::default();
         for (request, frame) in (0..).zip(&frames) {
             if request % 2 == 0 {
                 queue.push(pending_request(request), frame, ENTRY_BYTES_MAX);

@@ -31,14 +31,14 @@ const QUEUED_BYTES_MAX: usize = 8 << 20;
 
 /// The reads that share one read-index round: `waiters[i]` awaits the answer to the i-th frame.
 #[derive(Debug, Default)]
-pub(crate) struct Batch {
+pub(crate) struct ReadRound {
     pub frames: AlignedBuf,
     pub waiters: Vec<Waiter>,
     /// How many requests at the start of `waiters` are answered.
     pub answered_count: usize,
     /// Where the answered requests end in `frames`.
     pub answered_bytes: usize,
-    /// The lane that was asked for the read index, unless it was the group's first.
+    /// The lane (Raft log) that was asked for the read index; `None` for the group's first lane.
     lane: Option<GroupId>,
     /// The log time that the next frame must wait for, because it read a key whose expiry is not applied yet.
     pub awaited_time: WallTime,
@@ -46,19 +46,19 @@ pub(crate) struct Batch {
 
 /// The pending reads of one group, batched into read-index rounds.
 #[derive(Debug, Default)]
-pub(crate) struct Reads {
-    next_round: Batch,
+pub(crate) struct PendingReads {
+    next_round: ReadRound,
     /// The batches of reads that wait for their read index, each with its ID, oldest first.
-    in_flight: VecDeque<(u64, Batch)>,
+    in_flight: VecDeque<(u64, ReadRound)>,
     /// The confirmed read rounds whose read index is not applied yet.
-    confirmed: VecDeque<(Index, Batch)>,
+    confirmed: VecDeque<(Index, ReadRound)>,
     /// The ID, passed to Raft as the read context, of the newest round.
     last_round_id: u64,
     /// The bytes of frames in all rounds.
     bytes: usize,
 }
 
-impl Reads {
+impl PendingReads {
     pub(crate) fn is_full(&self, length: usize) -> bool {
         self.next_round.frames.len() + length > QUEUED_BYTES_MAX
     }
@@ -94,7 +94,7 @@ impl Reads {
     pub(crate) fn start_round(&mut self, context: u64, lane: Option<GroupId>) {
         assert_eq!(context, self.last_round_id + 1, "rounds begin in order");
         self.last_round_id = context;
-        let round = Batch { lane, ..std::mem::take(&mut self.next_round) };
+        let round = ReadRound { lane, ..std::mem::take(&mut self.next_round) };
         self.in_flight.push_back((context, round));
     }
 
@@ -105,7 +105,7 @@ impl Reads {
     }
 
     /// Removes and returns the round `context`, which Raft could not confirm.
-    pub(crate) fn take_failed(&mut self, context: u64) -> Option<Batch> {
+    pub(crate) fn take_failed(&mut self, context: u64) -> Option<ReadRound> {
         let round = self.remove(context)?;
         self.bytes -= round.frames.len();
         Some(round)
@@ -113,30 +113,30 @@ impl Reads {
 
     /// Adds a failed round's reads to the next round. That is safe, because no client has had a
     /// reply.
-    pub(crate) fn retry(&mut self, round: Batch) {
+    pub(crate) fn retry(&mut self, round: ReadRound) {
         self.bytes += round.frames.len();
         self.next_round.frames.extend_from_slice(&round.frames);
         self.next_round.waiters.extend(round.waiters);
     }
 
-    /// Removes and returns a confirmed batch of reads that can be answered now. `sees` returns whether a lane's log is
+    /// Removes and returns a confirmed batch of reads that can be answered now. `is_applied` returns whether a lane's log is
     /// applied up to an index, and `clock` is the applied log time.
     pub(crate) fn pop_confirmed(
         &mut self,
         clock: WallTime,
-        sees: impl Fn(Option<GroupId>, Index) -> bool,
-    ) -> Option<Batch> {
-        let may = |(index, round): &(Index, Batch)| {
-            round.awaited_time <= clock && sees(round.lane, *index)
+        is_applied: impl Fn(Option<GroupId>, Index) -> bool,
+    ) -> Option<ReadRound> {
+        let is_ready = |(index, round): &(Index, ReadRound)| {
+            round.awaited_time <= clock && is_applied(round.lane, *index)
         };
-        let at = self.confirmed.iter().position(may)?;
+        let at = self.confirmed.iter().position(is_ready)?;
         let (_, round) = self.confirmed.remove(at)?;
         self.bytes -= round.frames.len();
         Some(round)
     }
 
     /// Puts back a confirmed round that is only partly answered.
-    pub(crate) fn put_back(&mut self, round: Batch) {
+    pub(crate) fn put_back(&mut self, round: ReadRound) {
         self.bytes += round.frames.len();
         self.confirmed.push_front((Index::ZERO, round));
     }
@@ -153,7 +153,7 @@ impl Reads {
     }
 
     /// Removes and returns the reads that have no round yet, when there is no leader to ask.
-    pub(crate) fn take_next_round(&mut self) -> Batch {
+    pub(crate) fn take_next_round(&mut self) -> ReadRound {
         self.bytes -= self.next_round.frames.len();
         std::mem::take(&mut self.next_round)
     }
@@ -177,7 +177,7 @@ impl Reads {
         self.next_round.waiters.is_empty() && self.in_flight.is_empty() && self.confirmed.is_empty()
     }
 
-    fn remove(&mut self, context: u64) -> Option<Batch> {
+    fn remove(&mut self, context: u64) -> Option<ReadRound> {
         let at = self.in_flight.iter().position(|(asked, _)| *asked == context)?;
         self.in_flight.remove(at).map(|(_, round)| round)
     }
@@ -191,15 +191,15 @@ mod tests {
 
     #[test]
     fn an_answered_read_is_not_refused_with_the_rest_of_its_round() {
-        let (mut reads, waiters) = (Reads::default(), [1, 2].map(pending_request).to_vec());
-        reads.put_back(Batch { waiters, answered_count: 1, ..Batch::default() });
+        let (mut reads, waiters) = (PendingReads::default(), [1, 2].map(pending_request).to_vec());
+        reads.put_back(ReadRound { waiters, answered_count: 1, ..ReadRound::default() });
         assert!(matches!(reads.take_all()[..], [Waiter { request: 2, .. }]));
     }
 
     /// Raft may still confirm a round after its reads were rejected.
     #[test]
     fn a_late_confirmation_does_not_apply_to_a_newer_round() {
-        let mut reads = Reads::default();
+        let mut reads = PendingReads::default();
         reads.push(pending_request(1), b"first");
         let first = reads.due_round_id().expect("one waits");
         reads.start_round(first, None);

@@ -44,7 +44,7 @@ impl Replies {
     pub(super) fn send(&mut self, origin: Origin, head: &ReplyHead, builder: &mut ReplyBuilder) {
         let buffer = self.buffer(origin);
         if is_local(origin.connection) {
-            buffer.local_replies.push(LocalReply::Answers(builder.take(head)));
+            buffer.local_replies.push(LocalReply::Answers(builder.take_reply(head)));
         } else {
             builder.encode(head, &mut buffer.frames);
         }

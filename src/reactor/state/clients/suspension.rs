@@ -1,4 +1,4 @@
-//! The state of long-running commands that are suspended between time slices (`replica::long_calls`).
+//! The state of long-running commands that are suspended between time slices (`replica::long_commands`).
 
 use sunstar_base::{GroupId, NodeId, WallTime};
 use sunstar_placement::ShardMap;
@@ -6,8 +6,8 @@ use sunstar_raft as raft;
 
 use super::answers::entries::SuspendedEntry;
 use super::answers::rounds::PausedRead;
-use super::notices::BusyNotices;
-use super::reads::Batch;
+use super::busy_notices::BusyNotices;
+use super::reads::ReadRound;
 use crate::messages::requests::Waiter;
 
 /// A core's scheduling state for long-running commands.
@@ -19,8 +19,8 @@ pub(crate) struct LongCommands {
     heavy_group: Option<GroupId>,
     /// The groups whose waiting clients are due a notice that the group is busy.
     pub notices_due: Vec<GroupId>,
-    /// The map epoch and the cached result of `owner_count`.
-    owner_count_cache: (u64, usize),
+    /// The map epoch and the cached result of `slot_owner_count`.
+    slot_owners_cache: (u64, usize),
 }
 
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Suspension {
 
 pub(crate) enum SuspendedWork {
     Entry { entry: raft::Entry, waiters: Vec<Waiter>, continuation: SuspendedEntry },
-    Read { round: Batch, time: WallTime, continuation: PausedRead },
+    Read { round: ReadRound, time: WallTime, continuation: PausedRead },
 }
 
 impl LongCommands {
@@ -55,24 +55,24 @@ impl LongCommands {
     }
 
     /// How many of this node's groups own slots, and so can each hold a long reply. Counted once in each epoch.
-    pub(crate) fn owner_count(&mut self, node: NodeId, map: &ShardMap) -> usize {
-        if self.owner_count_cache.0 != map.epoch {
+    pub(crate) fn slot_owner_count(&mut self, node: NodeId, map: &ShardMap) -> usize {
+        if self.slot_owners_cache.0 != map.epoch {
             let owners = map.owning_groups().into_iter().filter_map(|group| map.group(group));
-            self.owner_count_cache =
+            self.slot_owners_cache =
                 (map.epoch, owners.filter(|it| it.members.contains(&node)).count());
         }
-        self.owner_count_cache.1
+        self.slot_owners_cache.1
     }
 
     /// Returns whether a group's suspended command may continue now. Only one heavy command runs at a time.
     pub(crate) fn may_resume(&mut self, group: GroupId, is_heavy: bool) -> bool {
         if !is_heavy {
-            self.release(group);
+            self.release_heavy_group(group);
         }
         !is_heavy || *self.heavy_group.get_or_insert(group) == group
     }
 
-    pub(crate) fn release(&mut self, group: GroupId) {
+    pub(crate) fn release_heavy_group(&mut self, group: GroupId) {
         self.heavy_group.take_if(|heavy| *heavy == group);
     }
 }

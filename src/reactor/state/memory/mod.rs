@@ -1,13 +1,13 @@
 //! The accounting of a node's memory on one core, and each replica's reservations.
 
-pub(crate) mod asking;
-pub(crate) mod bank;
-pub(crate) mod cost;
-pub(crate) mod gate;
+pub(crate) mod apply_gate;
+pub(crate) mod balancer;
+pub(crate) mod image_cost;
 mod offers;
 pub(crate) mod pressure;
 pub(crate) mod quotas;
 pub(crate) mod reservations;
+pub(crate) mod reserver;
 pub(crate) mod share;
 
 use std::collections::BTreeSet;
@@ -15,10 +15,10 @@ use std::collections::BTreeSet;
 use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Time};
 
-use self::asking::Reserver;
-use self::gate::ApplyGate;
+use self::apply_gate::ApplyGate;
 use self::pressure::{GroupEviction, MemoryPressure};
 use self::reservations::Reservations;
+use self::reserver::Reserver;
 use self::share::MemoryShare;
 use crate::config::ReactorConfig;
 

@@ -81,31 +81,30 @@ impl MemoryOffers {
         self.active_members().filter(move |it| !it.has_answered(number)).map(|it| it.node)
     }
 
-    /// Returns the smallest state size offered by any member, assuming `standing` for members that have not answered.
-    pub(super) fn smallest_offer(&self, standing: u64) -> u64 {
-        let offered =
-            self.active_members().map(|it| it.offer.map_or(standing, |offer| offer.bytes));
-        offered.min().unwrap_or(standing)
+    /// Returns the smallest state size offered by any member, assuming `default` for members that have not answered.
+    pub(super) fn smallest_offer(&self, default: u64) -> u64 {
+        let offered = self.active_members().map(|it| it.offer.map_or(default, |offer| offer.bytes));
+        offered.min().unwrap_or(default)
     }
 
     /// Like `smallest_offer`, but each of `lenders` adds `1 / part` of its memory to its offer.
-    pub(crate) fn smallest_with_loans(&self, standing: u64, lenders: &[NodeId], part: u64) -> u64 {
+    pub(crate) fn smallest_with_loans(&self, default: u64, lenders: &[NodeId], part: u64) -> u64 {
         let offered = self.active_members().map(|it| {
             let loan = |offer: MemoryOffer| {
                 if lenders.contains(&it.node) { offer.memory / part } else { 0 }
             };
-            it.offer.map_or(standing, |offer| offer.bytes.saturating_add(loan(offer)))
+            it.offer.map_or(default, |offer| offer.bytes.saturating_add(loan(offer)))
         });
-        offered.min().unwrap_or(standing)
+        offered.min().unwrap_or(default)
     }
 
     /// Returns the answer of the member that offers the least memory. Ties go to the least favourable answer.
-    pub(super) fn limiting_verdict(&self) -> Option<ReservationStatus> {
+    pub(super) fn smallest_offer_status(&self) -> Option<ReservationStatus> {
         let offers = self.0.iter().filter_map(|member| member.offer);
-        let hope = |verdict| {
-            (verdict != ReservationStatus::Exhausted, verdict != ReservationStatus::Evicting)
+        let rank = |status| {
+            (status != ReservationStatus::Exhausted, status != ReservationStatus::Evicting)
         };
-        offers.min_by_key(|offer| (offer.bytes, hope(offer.verdict))).map(|offer| offer.verdict)
+        offers.min_by_key(|offer| (offer.bytes, rank(offer.verdict))).map(|offer| offer.verdict)
     }
 
     /// The members that have made an offer, each with its `--memory`.

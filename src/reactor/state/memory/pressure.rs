@@ -1,4 +1,4 @@
-//! A node's data limit and its eviction state (`memory::evicting`, `memory::surveying`).
+//! A node's data limit and its eviction state (`memory::eviction`, `memory::eviction_poll`).
 
 use sunstar_base::eviction::Eviction;
 use sunstar_base::{CoreId, GroupId, Index, Term, Time};

@@ -21,19 +21,20 @@ pub(crate) struct EvictionLimits {
 }
 
 /// Computes each group's eviction quota, to move the node towards its limit and cover a command's `shortfall`.
-pub(crate) fn compute(
+pub(crate) fn compute_quotas(
     reports: &[&Report],
     limits: EvictionLimits,
     shortfall: Option<Shortfall>,
 ) -> Vec<EvictionQuota> {
-    let sum = |of: fn(&Report) -> u64| reports.iter().map(|it| of(it)).fold(0, u64::saturating_add);
+    let sum =
+        |field: fn(&Report) -> u64| reports.iter().map(|it| field(it)).fold(0, u64::saturating_add);
     let (data, evictable) = (sum(|it| it.size), sum(|it| it.evictable_bytes));
     let excess = data.saturating_sub(sum(|it| it.unconfirmed)).saturating_sub(limits.limit);
     let freeable = evictable.saturating_sub(sum(|it| it.in_use_bytes));
-    let lack =
+    let missing =
         shortfall.map_or(0, |it| it.bytes.saturating_sub(it.node_data_bytes.saturating_sub(data)));
     // Evict nothing for a command that would not fit even after evicting all freeable keys.
-    let for_command = if (1..=freeable).contains(&lack) { lack + limits.headroom } else { 0 };
+    let for_command = if (1..=freeable).contains(&missing) { missing + limits.headroom } else { 0 };
 
     let mut keys = Vec::new();
     for (at, report) in reports.iter().enumerate() {
@@ -82,7 +83,10 @@ mod tests {
     fn amounts(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
         let reports: Vec<_> = reports.iter().collect();
         let limits = EvictionLimits { limit, headroom: 10, samples: 5 };
-        compute(&reports, limits, shortfall).iter().map(|it| (it.group.0, it.bytes)).collect()
+        compute_quotas(&reports, limits, shortfall)
+            .iter()
+            .map(|it| (it.group.0, it.bytes))
+            .collect()
     }
 
     #[test]

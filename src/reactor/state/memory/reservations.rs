@@ -73,7 +73,7 @@ impl Reservation {
         self.request.fence.is_some() && self.term < applied
     }
 
-    pub(crate) fn is_open(&self) -> bool {
-        self.last_answer.is_none_or(|verdict| verdict == ReservationStatus::Pending)
+    pub(crate) fn is_pending(&self) -> bool {
+        self.last_answer.is_none_or(|status| status == ReservationStatus::Pending)
     }
 }

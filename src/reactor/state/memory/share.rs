@@ -2,11 +2,11 @@
 
 use sunstar_base::{CoreId, Time};
 
-use super::bank::MemoryBalancer;
+use super::balancer::MemoryBalancer;
 use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::messages::memory::{
-    CoreShare, CoreStats, MemoryBody, MemoryDemand, MemoryMessage, UsageBytes,
+    CoreMemoryReport, CoreShare, MemoryBody, MemoryDemand, MemoryMessage, UsageBytes,
 };
 
 /// The core that divides the node's memory.
@@ -18,7 +18,7 @@ pub(crate) struct MemoryShare {
     /// The memory assigned to the core by the last redistribution, minus any released for the one in progress.
     pub allotment: CoreShare,
     /// The core's last memory usage report to core 0.
-    pub last_report: CoreStats,
+    pub last_report: CoreMemoryReport,
     /// Whether the core must report its usage at the end of the event-loop turn, after waiting groups have been served.
     pub report_requested: bool,
     /// The memory that the core's replicas lack.
@@ -62,7 +62,7 @@ impl MemoryShare {
         self.allotment.has_lower_priority
     }
 
-    pub(crate) const fn has_completed(&self, round: u64) -> bool {
+    pub(crate) const fn has_completed_round(&self, round: u64) -> bool {
         self.completed_rounds >= round
     }
 

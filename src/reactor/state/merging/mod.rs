@@ -1,6 +1,6 @@
 //! The state of groups with several lanes: each replica's part, and the core's messages between lanes and merges.
 
-pub(crate) mod ends;
+pub(crate) mod endpoints;
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ use sunstar_raft::{self as raft, Configuration, EntryKind, SnapshotMeta};
 use sunstar_wire::frame::{FrameKind, scan_trusted};
 use sunstar_wire::movement::{Order, parse_order};
 
-use self::ends::{CLOCK_AHEAD_MAX, LaneReader, LaneSender, Readers};
+use self::endpoints::{CLOCK_AHEAD_MAX, LaneReader, LaneSender, Readers};
 use crate::convert::map::first_configuration;
 use crate::messages::lanes::{LaneStatus, ToLane};
 
@@ -23,14 +23,14 @@ const MERGE_CONFIG: MergeConfig =
     MergeConfig { clock_ahead_max: CLOCK_AHEAD_MAX, backlog_bytes_max: BACKLOG_BYTES_MAX };
 
 /// A replica's part in a group with several lanes; empty in a group with one.
-pub(crate) struct Lanes {
+pub(crate) struct LaneState {
     /// For a group with several lanes: the merge of their logs, and the state's position in it.
     pub merger: Option<Box<Merger>>,
     /// For a lane that is not its group's first: its link to the group's state machine.
     pub sender: Option<Box<LaneSender>>,
 }
 
-impl Lanes {
+impl LaneState {
     pub(crate) fn new(group: GroupId) -> Self {
         Self { merger: None, sender: (group.lane() > 0).then(|| Box::new(LaneSender::new())) }
     }
@@ -40,7 +40,7 @@ impl Lanes {
         self.sender.is_some()
     }
 
-    /// Whether the state here is merged from several logs.
+    /// Whether this replica's state machine applies the merged entries of several Raft logs (lanes).
     pub(crate) fn is_merging(&self) -> bool {
         self.merger.is_some()
     }
@@ -54,18 +54,18 @@ impl Lanes {
     /// Returns the last entry of this log that the merge has consumed, given that Raft has delivered up to `applied`.
     pub(crate) fn last_merged(&self, group: GroupId, applied: Index) -> Index {
         match (&self.merger, &self.sender) {
-            (Some(merging), _) => merging.consumed_index(group),
-            (None, Some(outlet)) => outlet.evictable_upto(applied),
+            (Some(merger), _) => merger.consumed_index(group),
+            (None, Some(sender)) => sender.evictable_upto(applied),
             (None, None) => applied,
         }
     }
 
     /// In a secondary lane, moves finished read rounds out of `output` for forwarding. Returns whether this is such a lane.
     pub(crate) fn take_reads(&mut self, output: &mut raft::Output) -> bool {
-        let Some(outlet) = &mut self.sender else { return false };
+        let Some(sender) = &mut self.sender else { return false };
         let failed = output.reads_failed.drain(..).map(|round| (round, None));
         let read = output.reads.drain(..).map(|read| (read.context, Some(read.index)));
-        read.chain(failed).for_each(|(round, index)| outlet.finish_read(round, index));
+        read.chain(failed).for_each(|(round, index)| sender.finish_read(round, index));
         true
     }
 
@@ -89,7 +89,7 @@ pub(crate) struct Merger {
     /// Whether the newest durable snapshot has not been reported to the lanes yet.
     pub has_new_snapshot: bool,
     /// Whether the state machine was replaced since entries were last requested from the lanes.
-    pub is_state_new: bool,
+    pub was_state_replaced: bool,
     /// The applied index and the last timestamp of the group's own log, at the last merge.
     pub last_log_position: (Index, WallTime),
     /// The moving average, with weight 1/16, of how long entries waited for other lanes, in sixteenths of a microsecond.
@@ -110,7 +110,7 @@ pub(crate) struct MergeQueues {
     pub lanes_to_flush: VecSet<usize>,
     /// Messages from state machines on this core to lanes on this core, until they are delivered.
     pub local_messages: VecDeque<(GroupId, ToLane)>,
-    /// Groups whose lanes wait for a durable snapshot of the state.
+    /// The groups whose lanes (additional Raft logs) wait for a durable snapshot of the state machine.
     pub snapshot_requests: VecSet<GroupId>,
 }
 
@@ -146,19 +146,19 @@ impl MergeQueues {
 
     /// Drops the receiving end of a lane that has left this node.
     pub(crate) fn forget(&mut self, lane: GroupId) {
-        if let Some(inlets) = self.receivers.get_mut(&lane.base()) {
-            inlets.remove(&lane);
+        if let Some(readers) = self.receivers.get_mut(&lane.base()) {
+            readers.remove(&lane);
         }
     }
 
     /// Whether every secondary lane of `group` has reported that its local replica receives all entries.
-    pub(crate) fn all_lanes_receive(&self, lanes: &Lanes, group: GroupId) -> bool {
-        let Some(merging) = &lanes.merger else { return true };
-        let inlets = self.receivers.get(&group);
-        let hears = |lane| {
-            inlets.and_then(|it| it.get(&lane)).is_some_and(|it| it.report.receives_all_entries)
+    pub(crate) fn all_lanes_get_entries(&self, lanes: &LaneState, group: GroupId) -> bool {
+        let Some(merger) = &lanes.merger else { return true };
+        let readers = self.receivers.get(&group);
+        let receives_all = |lane| {
+            readers.and_then(|it| it.get(&lane)).is_some_and(|it| it.report.receives_all_entries)
         };
-        merging.merge.views().all(|view| view.lane == group || hears(view.lane))
+        merger.merge.views().all(|view| view.lane == group || receives_all(view.lane))
     }
 }
 
@@ -177,17 +177,17 @@ impl Merger {
             snapshot_index,
             snapshot_positions: None,
             has_new_snapshot: false,
-            is_state_new: true,
+            was_state_replaced: true,
             last_log_position,
             mean_wait: 0,
             is_saturated: false,
         }
     }
 
-    /// Restarts the merge at `cut`, after a snapshot has replaced the state.
+    /// Restarts the merge at the per-lane log positions `cut`, after a snapshot has replaced the state.
     pub(crate) fn restart_from_snapshot(&mut self, cut: Cut) {
         if self.merge.install(cut.clone()) {
-            (self.snapshot_index, self.snapshot_positions, self.is_state_new) =
+            (self.snapshot_index, self.snapshot_positions, self.was_state_replaced) =
                 (cut.index, Some(cut), true);
         } else {
             *self = Self::restored(cut);
@@ -216,7 +216,7 @@ impl Merger {
         self.merge.views().map(status).collect()
     }
 
-    /// The last entry of the group's own log that the merge has taken.
+    /// Returns the last index of the group's own log that was passed to the merger of its lanes' logs.
     fn consumed_index(&self, group: GroupId) -> Index {
         self.merge.next_index(group).map_or(Index::ZERO, Index::previous)
     }

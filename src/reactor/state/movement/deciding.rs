@@ -8,12 +8,12 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::MigrationState;
 use super::effects::MoveEffects;
-use super::gaining::{SlotImporter, send_verdicts};
-use super::giving::ChunkRequest;
-use super::giving::SlotExporter;
-use super::legs::SlotMove;
-use super::pull::RECHECK_DELAY;
-use super::state::{HandoverVerdict, runs_of};
+use super::exporter::ChunkRequest;
+use super::exporter::SlotExporter;
+use super::fetch::RECHECK_DELAY;
+use super::gaining::{SlotImporter, send_handover_results};
+use super::slot_moves::SlotMove;
+use super::state::{HandoverStatus, runs_of};
 use super::view::View;
 
 /// The pauses between the attempts to begin an epoch.
@@ -43,7 +43,7 @@ impl MigrationState {
         if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_epoch_done()) {
             self.advance(view, map, now, &mut effects);
         }
-        self.report.send(view, now, &mut effects);
+        self.reporter.send(view, now, &mut effects);
         effects
     }
 
@@ -58,26 +58,26 @@ impl MigrationState {
         let mut effects = MoveEffects::default();
         match message {
             Message::Census { round } => view.inventory_requested(round, &mut effects),
-            Message::Award(award) => view.accept_assignment(award, &mut effects),
+            Message::Award(assignment) => view.accept_assignment(assignment, &mut effects),
             // A halted group ignores migration messages, because it might contradict an answer that it gave and then lost.
             _ if is_halted => {}
             Message::Transition { epoch, gained_slots, lost_slots } => {
                 let may_begin = view.slots.may_begin_epoch(epoch) && view.slots.is_epoch_done();
-                if may_begin && !view.is_changing && !view.skips_epochs() {
+                if may_begin && !view.has_pending_control && !view.skips_epochs() {
                     effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }
             }
             Message::Pull { epoch, group, slot, transfer, chunk, quota } => {
-                let taker = SlotMove { group, epoch };
+                let destination = SlotMove { group, epoch };
                 let wanted = ChunkRequest { slot, transfer, chunk, quota };
-                self.exporter.handle_pull(view, taker, wanted, now, &mut effects);
+                self.exporter.handle_pull(view, destination, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
-                view.propose_source(group, epoch, &slots, &mut effects);
+                view.propose_source_update(group, epoch, &slots, &mut effects);
                 self.importer.handle_offer(group, &slots, now);
                 self.importer.step(view, now, &mut effects);
             }
-            Message::SlotQueued { slot, .. } => self.importer.handle_queued(slot, now),
+            Message::SlotQueued { slot, .. } => self.importer.handle_export_queued(slot, now),
             Message::PieceSent { epoch, bytes, .. } => {
                 self.importer.handle_chunk(view, epoch, bytes, now, &mut effects);
             }
@@ -88,10 +88,10 @@ impl MigrationState {
                 self.importer.restart_import(view, slot, transfer_id, &mut effects);
             }
             Message::TakenAsked { epoch, group, slots } => {
-                let awaited = view.slots_with_verdict(&slots, epoch, HandoverVerdict::Fetching);
-                view.propose_source(group, epoch, &awaited, &mut effects);
+                let awaited = view.filter_by_handover(&slots, epoch, HandoverStatus::Fetching);
+                view.propose_source_update(group, epoch, &awaited, &mut effects);
                 self.importer.fetch_frozen(view, &awaited, now, &mut effects);
-                send_verdicts(view, (group, epoch), &slots, &mut effects);
+                send_handover_results(view, (group, epoch), &slots, &mut effects);
             }
             Message::Taken { epoch, slots } => {
                 self.exporter.handle_slots_taken(view, epoch, &slots, now, &mut effects);
@@ -112,22 +112,22 @@ impl MigrationState {
 
     /// Tries to advance the group to a later shard map epoch, retrying with backoff.
     fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, effects: &mut MoveEffects) {
-        let present = view.slots.epoch();
-        let tried = self.epoch_attempt.filter(|&(epoch, ..)| epoch == present);
-        let again = tried.map(|(_, at, _)| at);
-        if let Some(again) = again.filter(|&again| now < again) {
-            return effects.wake(again);
+        let current = view.slots.epoch();
+        let tried = self.epoch_attempt.filter(|&(epoch, ..)| epoch == current);
+        let retry_at = tried.map(|(_, at, _)| at);
+        if let Some(retry_at) = retry_at.filter(|&retry_at| now < retry_at) {
+            return effects.wake(retry_at);
         }
         effects.wake(now + RECHECK_DELAY);
         // Adopting a map need not wait for entries in flight, because slot chunks may be in flight continuously.
-        if view.is_changing && (again.is_some() || !view.skips_epochs()) {
+        if view.has_pending_control && (retry_at.is_some() || !view.skips_epochs()) {
             return;
         }
         let count = tried.map_or(0, |(.., count)| count);
         self.epoch_attempt =
-            Some((present, now + EPOCH_BACKOFF.after(count), count.saturating_add(1)));
+            Some((current, now + EPOCH_BACKOFF.after(count), count.saturating_add(1)));
         if !view.skips_epochs() {
-            view.begin_next_epoch(map, again.is_some(), effects);
+            view.begin_next_epoch(map, retry_at.is_some(), effects);
         } else if let Some(order) = view.adopt_map_command(map) {
             effects.propose(&order);
         }
@@ -137,15 +137,15 @@ impl MigrationState {
 impl View<'_> {
     /// Begins the first epoch if its map is known here. Otherwise asks the shard master which slots
     /// the next epoch moves.
-    fn begin_next_epoch(self, map: &ShardMap, again: bool, effects: &mut MoveEffects) {
+    fn begin_next_epoch(self, map: &ShardMap, is_retry: bool, effects: &mut MoveEffects) {
         let Some(info) = map.group(self.group) else { return };
-        let (group, born) = (self.group, self.slots.has_begun());
-        let epoch = if born { self.slots.epoch() + 1 } else { info.born };
-        if !born && (epoch, map.epoch) == (FIRST_EPOCH, FIRST_EPOCH) {
+        let (group, has_begun) = (self.group, self.slots.has_first_epoch());
+        let epoch = if has_begun { self.slots.epoch() + 1 } else { info.born };
+        if !has_begun && (epoch, map.epoch) == (FIRST_EPOCH, FIRST_EPOCH) {
             let (gained_slots, lost_slots) = (initial_slots(map, group), Vec::new());
             effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
         } else {
-            effects.send_or_resend(META, &Message::TransitionWanted { group, epoch }, again);
+            effects.send_or_resend(META, &Message::TransitionWanted { group, epoch }, is_retry);
         }
     }
 }

@@ -43,11 +43,11 @@ impl MoveEffects {
         self.propose_with(order, false);
     }
 
-    /// Queues a control command for the group's log. If `promised`, it is logged even on a full disk.
-    pub(super) fn propose_with(&mut self, order: &Order<'_>, promised: bool) {
+    /// Queues a control command for the group's log. If `uses_reserve`, it is logged even on a full disk.
+    pub(super) fn propose_with(&mut self, order: &Order<'_>, uses_reserve: bool) {
         let mut frame = Vec::new();
         order.encode(&mut frame);
-        self.control_frames.push((AlignedBuf::copy_of(&frame), promised));
+        self.control_frames.push((AlignedBuf::copy_of(&frame), uses_reserve));
     }
 
     pub(super) fn query_leader(&mut self, group: GroupId) {
@@ -62,7 +62,7 @@ impl MoveEffects {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        let messages = self.messages.iter().map(|saying| saying.frame.len());
+        let messages = self.messages.iter().map(|message| message.frame.len());
         messages.chain(self.control_frames.iter().map(|(frame, _)| frame.len())).sum()
     }
 }

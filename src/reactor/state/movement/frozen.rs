@@ -9,7 +9,7 @@ use sunstar_kv::SlotState;
 use sunstar_wire::movement::Message;
 
 use super::effects::MoveEffects;
-use super::legs::SlotMove;
+use super::slot_moves::SlotMove;
 use super::state::runs_of;
 use super::view::View;
 
@@ -35,7 +35,7 @@ impl FrozenSlots {
     /// Sends the due queries that ask destination groups whether they have taken over the frozen slots.
     pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let mut frozen: VecMap<(GroupId, u64), Vec<(Slot, Index)>> = VecMap::new();
-        for (slot, state) in view.machine.moving_slots() {
+        for (slot, state) in view.machine.migrating_slots() {
             let SlotState::Frozen { log_index } = state else { continue };
             let SlotMove { group, epoch } =
                 view.slots.handover_of(slot).expect("it is frozen for somebody");
@@ -45,20 +45,20 @@ impl FrozenSlots {
         for (key @ (to, epoch), slots) in frozen {
             let oldest_freeze = slots.iter().map(|it| it.1).min().expect("an entry has a slot");
             let new = StatusQuery { oldest_freeze, attempts: 0, due_at: now + QUERY_BACKOFF.first };
-            let mut question =
+            let mut query =
                 *before.get(&key).filter(|it| it.oldest_freeze == oldest_freeze).unwrap_or(&new);
-            if question.due_at <= now {
+            if query.due_at <= now {
                 let slots = runs_of(slots.into_iter().map(|(slot, _)| (slot, to)));
                 let message = Message::TakenAsked { epoch, group: view.group, slots };
-                effects.send_or_resend(to, &message, question.attempts > 0);
-                question.due_at = now + QUERY_BACKOFF.after(question.attempts);
-                question.attempts = question.attempts.saturating_add(1);
-                if question.attempts.is_multiple_of(QUERIES_BEFORE_LOOKUP) {
+                effects.send_or_resend(to, &message, query.attempts > 0);
+                query.due_at = now + QUERY_BACKOFF.after(query.attempts);
+                query.attempts = query.attempts.saturating_add(1);
+                if query.attempts.is_multiple_of(QUERIES_BEFORE_LOOKUP) {
                     effects.query_leader(to);
                 }
             }
-            effects.wake(question.due_at);
-            self.0.insert(key, question);
+            effects.wake(query.due_at);
+            self.0.insert(key, query);
         }
     }
 }

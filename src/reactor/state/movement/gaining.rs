@@ -7,9 +7,9 @@
 //!
 //! The leader asks for the piece that the state says is missing, so nothing here need outlive it:
 //! the next leader asks again. So does this one if there is no answer for a while (`source`), unless the
-//! old owner has queued the slot (`turns`).
+//! old owner has queued the slot (`export_queue`).
 //!
-//! A slot is asked for only once capacity is reserved for it (`room`), and the old owner freezes no slot without that.
+//! A slot is asked for only once capacity is reserved for it (`import_budget`), and the old owner freezes no slot without that.
 //! A slot that is frozen already, even for an earlier leader, is fetched at once and in any case.
 
 use std::collections::BTreeSet;
@@ -20,12 +20,12 @@ use sunstar_kv::{Import, PieceAddress, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
+use super::congestion::SmallChunkCounter;
 use super::effects::MoveEffects;
-use super::pace::SmallChunkCounter;
-use super::pull::{FetchStep, RECHECK_DELAY, SlotFetch};
-use super::room::Budget;
+use super::fetch::{FetchStep, RECHECK_DELAY, SlotFetch};
+use super::import_budget::ImportBudget;
 use super::source::SourceGroup;
-use super::state::{HandoverVerdict, NO_GROUP, runs_of, slots_of};
+use super::state::{HandoverStatus, NO_GROUP, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
 
@@ -38,7 +38,7 @@ pub(crate) struct SlotImporter {
     fetches: VecMap<Slot, SlotFetch>,
     /// The groups from which slots were fetched.
     sources: VecMap<GroupId, SourceGroup>,
-    small_chunks: SmallChunkCounter,
+    small_chunk_counter: SmallChunkCounter,
     /// The last slot whose fetch was started, for round-robin scheduling.
     cursor: Slot,
     /// The source groups that did not answer for some slot, because they are down or do not have it.
@@ -53,16 +53,16 @@ impl View<'_> {
         self.machine.rules().skips_epochs() && !is_planted(PlantedBug::EpochsOneByOne)
     }
 
-    /// Returns those of `slots` whose freeze in epoch `number` has this `verdict`.
-    pub(super) fn slots_with_verdict(
+    /// Filters `slots`, which their source group froze in epoch `number`, to those with the given handover status.
+    pub(super) fn filter_by_handover(
         self,
         slots: &[SlotRun],
         number: u64,
-        verdict: HandoverVerdict,
+        verdict: HandoverStatus,
     ) -> Vec<SlotRun> {
-        let has_it =
-            |slot: &Slot| self.slots.handover_verdict(*slot, number, self.machine) == verdict;
-        runs_of(slots_of(slots).filter(has_it).map(|slot| (slot, self.group)))
+        let matches =
+            |slot: &Slot| self.slots.handover_status(*slot, number, self.machine) == verdict;
+        runs_of(slots_of(slots).filter(matches).map(|slot| (slot, self.group)))
     }
 }
 
@@ -71,19 +71,19 @@ impl SlotImporter {
     pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         self.report_finished(view, effects);
         self.start_fetches(view);
-        let crowded = view.slots.arriving_slots().len() > self.fetches.len();
-        let mut room = view.resources.capacity;
+        let has_waiting = view.slots.arriving_slots().len() > self.fetches.len();
+        let mut budget = view.resources.capacity;
         let mut yielding = Vec::new();
-        for (&slot, pull) in &mut self.fetches {
+        for (&slot, fetch) in &mut self.fetches {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
-            let source = self.sources.entry(pull.from).or_default();
-            advance_fetch(pull, source, view, (slot, arrival), &mut room, now, effects);
-            if pull.is_overdue() {
-                self.small_chunks.reset();
+            let source = self.sources.entry(fetch.from).or_default();
+            advance_fetch(fetch, source, view, (slot, arrival), &mut budget, now, effects);
+            if fetch.is_overdue() {
+                self.small_chunk_counter.reset();
             }
-            if crowded && pull.should_yield(now) {
+            if has_waiting && fetch.has_timed_out(now) {
                 yielding.push(slot);
-                self.silent_sources.extend(view.skips_epochs().then_some(pull.from));
+                self.silent_sources.extend(view.skips_epochs().then_some(fetch.from));
             }
         }
         for slot in yielding {
@@ -103,10 +103,10 @@ impl SlotImporter {
         }
     }
 
-    pub(super) fn handle_queued(&mut self, slot: Slot, now: Time) {
-        if let Some(pull) = self.fetches.get_mut(&slot) {
-            self.sources.entry(pull.from).or_default().record_message(now);
-            pull.mark_queued();
+    pub(super) fn handle_export_queued(&mut self, slot: Slot, now: Time) {
+        if let Some(fetch) = self.fetches.get_mut(&slot) {
+            self.sources.entry(fetch.from).or_default().record_message(now);
+            fetch.mark_queued();
         }
     }
 
@@ -125,20 +125,20 @@ impl SlotImporter {
             tracing::warn!(group = %view.group, "what came is no piece of a slot");
             return;
         };
-        let Some(pull) = self.fetches.get_mut(&slot) else { return };
+        let Some(fetch) = self.fetches.get_mut(&slot) else { return };
         if !view.slots.accepts_chunks(slot, epoch)
-            || !pull.accept_chunk((import_id, sequence), bytes.len() as u64)
+            || !fetch.accept_chunk((import_id, sequence), bytes.len() as u64)
         {
             return;
         }
-        let source = self.sources.entry(pull.from).or_default();
+        let source = self.sources.entry(fetch.from).or_default();
         source.record_message(now);
-        source.record_latency(now.since(pull.asked_at));
-        if !pull.is_overdue() {
-            self.small_chunks.record(bytes.len());
+        source.record_latency(now.since(fetch.asked_at));
+        if !fetch.is_overdue() {
+            self.small_chunk_counter.record(bytes.len());
         }
-        pull.is_frozen |= is_final;
-        pull.epoch = Some(epoch);
+        fetch.is_frozen |= is_final;
+        fetch.epoch = Some(epoch);
         effects.propose_with(&Order::Piece { epoch, bytes }, is_final);
         if completes_slot {
             effects.propose_with(&Order::Serve { epoch, slot, transfer: import_id }, true);
@@ -155,13 +155,13 @@ impl SlotImporter {
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let SlotState::Arriving(present) = view.machine.slot_state(slot) else { return };
-        let Some(pull) = self.fetches.get_mut(&slot) else { return };
-        let mut room = view.resources.capacity;
-        let source = self.sources.entry(pull.from).or_default();
+        let SlotState::Arriving(current) = view.machine.slot_state(slot) else { return };
+        let Some(fetch) = self.fetches.get_mut(&slot) else { return };
+        let mut budget = view.resources.capacity;
+        let source = self.sources.entry(fetch.from).or_default();
         source.record_message(now);
-        if present.id == arrival && pull.try_reserve_more(bytes, &mut room) {
-            advance_fetch(pull, source, view, (slot, present), &mut room, now, effects);
+        if current.id == arrival && fetch.try_reserve_more(bytes, &mut budget) {
+            advance_fetch(fetch, source, view, (slot, current), &mut budget, now, effects);
         }
     }
 
@@ -173,16 +173,16 @@ impl SlotImporter {
         transfer_id: Index,
         effects: &mut MoveEffects,
     ) {
-        let present = match view.machine.slot_state(slot) {
-            SlotState::Arriving(present) if present.id == transfer_id => present,
+        let current = match view.machine.slot_state(slot) {
+            SlotState::Arriving(current) if current.id == transfer_id => current,
             _ => return,
         };
-        if let Some(pull) =
-            self.fetches.get(&slot).filter(|_| present.next > 0 && !view.is_changing)
+        if let Some(fetch) =
+            self.fetches.get(&slot).filter(|_| current.next > 0 && !view.has_pending_control)
         {
             let epoch = view.slots.epoch();
             effects
-                .propose_with(&Order::RestartArrival { epoch, slot, transfer_id }, pull.is_frozen);
+                .propose_with(&Order::RestartArrival { epoch, slot, transfer_id }, fetch.is_frozen);
         }
     }
 
@@ -198,17 +198,17 @@ impl SlotImporter {
         for slot in slots_of(slots) {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
-            let pull = self.fetches.entry(slot).or_insert_with(|| SlotFetch::new(from));
-            pull.is_frozen = true;
-            pull.reset_backoff();
-            let source = self.sources.entry(pull.from).or_default();
+            let fetch = self.fetches.entry(slot).or_insert_with(|| SlotFetch::new(from));
+            fetch.is_frozen = true;
+            fetch.reset_backoff();
+            let source = self.sources.entry(fetch.from).or_default();
             source.record_message(now);
             advance_fetch(
-                pull,
+                fetch,
                 source,
                 view,
                 (slot, arrival),
-                &mut Budget::default(),
+                &mut ImportBudget::default(),
                 now,
                 effects,
             );
@@ -217,21 +217,21 @@ impl SlotImporter {
 
     fn report_finished(&mut self, view: View<'_>, effects: &mut MoveEffects) {
         let mut ended: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
-        self.fetches.retain(|&slot, pull| {
+        self.fetches.retain(|&slot, fetch| {
             let arrives = view.slots.arriving_slots().contains(&slot);
-            if let Some(number) = pull.epoch.filter(|_| !arrives) {
-                ended.entry((pull.from, number)).or_default().push((slot, view.group));
+            if let Some(number) = fetch.epoch.filter(|_| !arrives) {
+                ended.entry((fetch.from, number)).or_default().push((slot, view.group));
             }
-            arrives && view.slots.source_of(slot) == Some(pull.from)
+            arrives && view.slots.source_of(slot) == Some(fetch.from)
         });
         for (freeze, slots) in ended {
-            send_verdicts(view, freeze, &runs_of(slots), effects);
+            send_handover_results(view, freeze, &runs_of(slots), effects);
         }
     }
 
     /// The source group of each slot that is being fetched.
     pub(crate) fn sources(&self) -> impl Iterator<Item = GroupId> {
-        self.fetches.values().map(|pull| pull.from)
+        self.fetches.values().map(|fetch| fetch.from)
     }
 
     pub(crate) fn reservations(&self) -> impl Iterator<Item = u64> {
@@ -240,15 +240,17 @@ impl SlotImporter {
 
     /// If slots wait for capacity, returns the smallest shortfall of any one slot and their total shortfall, in bytes.
     pub(crate) fn capacity_shortfall(&self) -> Option<(u64, u64)> {
-        let lacks = || self.fetches.values().map(SlotFetch::shortfall).filter(|&bytes| bytes > 0);
-        Some((lacks().min()?, lacks().fold(0, u64::saturating_add)))
+        let shortfalls =
+            || self.fetches.values().map(SlotFetch::shortfall).filter(|&bytes| bytes > 0);
+        Some((shortfalls().min()?, shortfalls().fold(0, u64::saturating_add)))
     }
 
     /// Starts fetching more incoming slots, round-robin, up to the concurrency limit.
     fn start_fetches(&mut self, view: View<'_>) {
-        let with_room = self.fetches.values().filter(|pull| pull.total_reserved() > 0).count()
+        let with_room = self.fetches.values().filter(|fetch| fetch.total_reserved() > 0).count()
             + view.resources.capacity.available_imports();
-        let slots_max = self.small_chunks.slots_max(FETCHES_MAX).min(with_room).max(FETCHES_MAX.0);
+        let slots_max =
+            self.small_chunk_counter.slots_max(FETCHES_MAX).min(with_room).max(FETCHES_MAX.0);
         let arriving = view.slots.arriving_slots();
         let behind =
             arriving.range(self.cursor..).skip(usize::from(arriving.contains(&self.cursor)));
@@ -258,10 +260,10 @@ impl SlotImporter {
             }
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
             // A slot that is moving back cannot be fetched until its old frozen copy here is dropped.
-            let has_place = || matches!(view.machine.slot_state(slot), SlotState::Arriving(_));
+            let is_importing = || matches!(view.machine.slot_state(slot), SlotState::Arriving(_));
             if from != NO_GROUP
                 && (!self.silent_sources.contains(&from) || self.offered_slots.contains(&slot))
-                && has_place()
+                && is_importing()
                 && !self.fetches.contains_key(&slot)
             {
                 self.fetches.insert(slot, SlotFetch::new(from));
@@ -273,43 +275,43 @@ impl SlotImporter {
 }
 
 /// Reports to the source group which of the `slots` that it froze in `epoch` are taken over, and which are refused.
-pub(super) fn send_verdicts(
+pub(super) fn send_handover_results(
     view: View<'_>,
-    (giver, epoch): (GroupId, u64),
+    (source, epoch): (GroupId, u64),
     slots: &[SlotRun],
     effects: &mut MoveEffects,
 ) {
-    let [taken, refused] = [HandoverVerdict::Taken, HandoverVerdict::Refused]
-        .map(|it| view.slots_with_verdict(slots, epoch, it));
+    let [taken, refused] = [HandoverStatus::Taken, HandoverStatus::Refused]
+        .map(|it| view.filter_by_handover(slots, epoch, it));
     if !taken.is_empty() {
-        effects.send(giver, &Message::Taken { epoch, slots: taken });
+        effects.send(source, &Message::Taken { epoch, slots: taken });
     }
     if !refused.is_empty() {
-        effects.send(giver, &Message::Refused { epoch, slots: refused });
+        effects.send(source, &Message::Refused { epoch, slots: refused });
     }
 }
 
 /// Takes the next step in fetching one slot.
 fn advance_fetch(
-    pull: &mut SlotFetch,
+    fetch: &mut SlotFetch,
     source: &mut SourceGroup,
     view: View<'_>,
     (slot, arrival): (Slot, Import),
-    budget: &mut Budget,
+    budget: &mut ImportBudget,
     now: Time,
     effects: &mut MoveEffects,
 ) {
     let (epoch, group, chunk) = (view.slots.epoch(), view.group, arrival.next);
-    match pull.step(view, arrival, budget, source, now, effects) {
+    match fetch.step(view, arrival, budget, source, now, effects) {
         FetchStep::Wait => {}
         FetchStep::RequestChunk { by_all_paths, capacity: quota } => {
             let message = Message::Pull { epoch, group, slot, transfer: arrival.id, chunk, quota };
-            effects.send_or_resend(pull.from, &message, by_all_paths);
+            effects.send_or_resend(fetch.from, &message, by_all_paths);
         }
         FetchStep::Restart => {
             tracing::warn!(%group, %slot, "what comes of a slot does not fit what is here: once more");
             let restart = Order::RestartArrival { epoch, slot, transfer_id: arrival.id };
-            effects.propose_with(&restart, pull.is_frozen);
+            effects.propose_with(&restart, fetch.is_frozen);
         }
         FetchStep::ServeSlot => {
             effects.propose_with(&Order::Serve { epoch, slot, transfer: arrival.id }, true);

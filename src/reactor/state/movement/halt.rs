@@ -14,7 +14,7 @@
 
 use sunstar_base::{GroupId, Index};
 
-use super::legs::{StateError, read_array};
+use super::slot_moves::{StateError, read_array};
 
 /// The format number that starts a halted group's encoded slot state, and the size of its header.
 const HALTED_STATE_FORMAT: u32 = 3;
@@ -46,12 +46,12 @@ impl MigrationHalt {
     }
 
     /// Splits a group's encoded slot state into its leading halt record, if any, and the rest.
-    pub(super) fn decode(annex: &[u8]) -> Result<(Option<Self>, &[u8]), StateError> {
-        if !annex.starts_with(&HALTED_STATE_FORMAT.to_le_bytes()) {
-            return Ok((None, annex));
+    pub(super) fn decode(metadata: &[u8]) -> Result<(Option<Self>, &[u8]), StateError> {
+        if !metadata.starts_with(&HALTED_STATE_FORMAT.to_le_bytes()) {
+            return Ok((None, metadata));
         }
-        let wrong = StateError::WrongLength(annex.len());
-        let (header, rest) = annex.split_at_checked(HEADER_BYTES).ok_or(wrong)?;
+        let wrong = StateError::WrongLength(metadata.len());
+        let (header, rest) = metadata.split_at_checked(HEADER_BYTES).ok_or(wrong)?;
         let count = u32::from_le_bytes(read_array(header, 21)) as usize;
         let (groups, rest) = rest.split_at_checked(count * 4).ok_or(wrong)?;
         let group = |at| GroupId(u32::from_le_bytes(read_array(groups, at * 4)));

@@ -13,7 +13,7 @@ use super::view::View;
 /// The backoff between a halted group's inventory reports.
 const REPORT_BACKOFF: Backoff = Backoff::from_millis(200, 1_600);
 
-/// The halt that a group's leader last reported, when it reports again, and how often it has.
+/// The retry state of inventory reports while slot moves are halted: the halt's index, next send time and count.
 #[derive(Debug, Default)]
 pub(super) struct HaltReporter(Option<(Index, Time, u32)>);
 
@@ -21,7 +21,7 @@ impl HaltReporter {
     /// Sends a halted group's inventory: at once for a new halt, and then with backoff.
     pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let name = view.slots.halt().map_or(Index::ZERO, |halt| halt.index);
-        let last = self.0.filter(|&(told, ..)| told == name);
+        let last = self.0.filter(|&(reported, ..)| reported == name);
         if let Some(due) = last.map(|(_, due, _)| due).filter(|&due| now < due) {
             return effects.wake(due);
         }
@@ -30,7 +30,7 @@ impl HaltReporter {
         self.0 = Some((name, due, count.saturating_add(1)));
         effects.wake(due);
         match view.slots.legacy_recovery() {
-            Some(_) if view.is_changing || !view.machine.rules().reconciles() => {}
+            Some(_) if view.has_pending_control || !view.machine.rules().reconciles() => {}
             Some(groups) => {
                 effects.propose_with(&Order::Recovered { lost_groups: groups.to_vec() }, true);
             }
@@ -54,9 +54,9 @@ impl View<'_> {
     }
 
     /// Proposes to end the halt with the slot assignment that group 0's leader has decided.
-    pub(super) fn accept_assignment(self, award: SlotAssignment, effects: &mut MoveEffects) {
-        if self.slots.is_halted_for(&award) {
-            effects.propose_with(&Order::Settle(award), true);
+    pub(super) fn accept_assignment(self, assignment: SlotAssignment, effects: &mut MoveEffects) {
+        if self.slots.is_halted_for(&assignment) {
+            effects.propose_with(&Order::Settle(assignment), true);
         }
     }
 
@@ -103,7 +103,7 @@ impl View<'_> {
                 self.machine.has_complete_copy(slot).then_some((State::Copied, epoch))
             }
             SlotState::Frozen { .. } => {
-                Some((State::Frozen, self.slots.handover_of(slot).map_or(epoch, |leg| leg.epoch)))
+                Some((State::Frozen, self.slots.handover_of(slot).map_or(epoch, |it| it.epoch)))
             }
             SlotState::Served if self.slots.leaving_slots().contains(&slot) => {
                 Some((State::Leaving, epoch))

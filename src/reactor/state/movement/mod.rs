@@ -2,30 +2,30 @@
 //!
 //! Decisions (`deciding`) read a `view` and return `effects`, which `movement::turn` carries out.
 
+mod congestion;
 pub(crate) mod deciding;
 pub(crate) mod effects;
+mod export_queue;
+mod exporter;
+mod fetch;
 mod frozen;
 mod gaining;
-mod giving;
 mod halt;
 mod halt_reporter;
-mod legs;
+pub(crate) mod import_budget;
 mod offers;
 pub(crate) mod orders;
-mod pace;
-mod pull;
 pub(crate) mod report;
-pub(crate) mod room;
+mod slot_moves;
 mod source;
 pub(crate) mod state;
-mod turns;
 pub(crate) mod view;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Term, Time};
 
+use self::exporter::SlotExporter;
 use self::gaining::SlotImporter;
-use self::giving::SlotExporter;
 use self::halt_reporter::HaltReporter;
 use self::offers::SlotOffers;
 use self::report::ProgressReporter;
@@ -37,7 +37,7 @@ pub(crate) struct MigrationState {
     pub reported_term: Term,
     /// The term that this state belongs to; `None` while there is nothing to move.
     pub term: Option<Term>,
-    /// `GroupState::change_count` at the leader's last slot migration step.
+    /// `GroupSlots::change_count` at the leader's last slot migration step.
     pub seen_changes: u64,
     /// When to run the next migration step: the replica's entry in `Movement::timers`.
     pub next_step_at: Option<Time>,
@@ -50,7 +50,7 @@ pub(crate) struct MigrationState {
     /// The group's epoch when the leader last tried to begin a later one, when it tries again,
     /// and how often it has tried.
     epoch_attempt: Option<(u64, Time, u32)>,
-    pub report: ProgressReporter,
+    pub reporter: ProgressReporter,
 }
 
 impl MigrationState {
@@ -63,7 +63,7 @@ impl MigrationState {
 
     /// Resets the slot migration state, because the replica has become leader in a new term.
     pub(crate) fn begin_term(&mut self, term: Option<Term>) {
-        let Self { reported_term, next_step_at, report, full_disks, .. } = std::mem::take(self);
-        *self = Self { reported_term, term, next_step_at, full_disks, report, ..Self::default() };
+        let Self { reported_term, next_step_at, reporter, full_disks, .. } = std::mem::take(self);
+        *self = Self { reported_term, term, next_step_at, full_disks, reporter, ..Self::default() };
     }
 }

@@ -12,8 +12,8 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
-use super::giving::SlotExporter;
-use super::pull::RECHECK_DELAY;
+use super::exporter::SlotExporter;
+use super::fetch::RECHECK_DELAY;
 use super::state::{NO_GROUP, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
@@ -40,12 +40,12 @@ impl SlotOffers {
         &mut self,
         view: View<'_>,
         map: &ShardMap,
-        giving: &SlotExporter,
+        exporter: &SlotExporter,
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let is_rid = map.epoch == view.slots.epoch() && view.slots.leaving_slots().is_empty();
-        if is_rid || map.epoch < view.slots.epoch() || is_planted(PlantedBug::NothingOffered) {
+        let is_done = map.epoch == view.slots.epoch() && view.slots.leaving_slots().is_empty();
+        if is_done || map.epoch < view.slots.epoch() || is_planted(PlantedBug::NothingOffered) {
             return;
         }
         if self.epoch != map.epoch {
@@ -56,23 +56,23 @@ impl SlotOffers {
         }
         if now >= self.next_offer_at {
             let mut by_owner: VecMap<GroupId, Vec<(Slot, GroupId)>> = VecMap::new();
-            let mut heard = VecSet::new();
+            let mut requesters = VecSet::new();
             let served = view.machine.served_slots().iter();
             for slot in served.filter(|&slot| map.group_of(slot) != view.group) {
                 let owner = map.group_of(slot);
-                if giving.is_requested(owner, slot, now) {
-                    heard.insert(owner);
+                if exporter.is_requested(owner, slot, now) {
+                    requesters.insert(owner);
                 } else {
                     by_owner.entry(owner).or_default().push((slot, view.group));
                 }
             }
-            let least = Micros(PAUSE_PER_DESTINATION.0 * by_owner.len() as u64);
+            let min_pause = Micros(PAUSE_PER_DESTINATION.0 * by_owner.len() as u64);
             for (owner, slots) in by_owner {
                 let (epoch, group, slots) = (map.epoch, view.group, runs_of(slots));
-                let is_retry = self.rounds_sent > 0 && !heard.contains(&owner);
+                let is_retry = self.rounds_sent > 0 && !requesters.contains(&owner);
                 effects.send_or_resend(owner, &Message::Offer { epoch, group, slots }, is_retry);
             }
-            self.next_offer_at = now + OFFER_BACKOFF.after(self.rounds_sent).max(least);
+            self.next_offer_at = now + OFFER_BACKOFF.after(self.rounds_sent).max(min_pause);
             self.rounds_sent = self.rounds_sent.saturating_add(1);
         }
         effects.wake(self.next_offer_at);
@@ -86,7 +86,7 @@ impl View<'_> {
     pub(super) fn adopt_map_command(self, map: &ShardMap) -> Option<Order<'static>> {
         let created_epoch = map.group(self.group)?.born;
         let mut here = self.machine.served_slots().clone();
-        self.machine.moving_slots().for_each(|(slot, _)| here.insert(slot));
+        self.machine.migrating_slots().for_each(|(slot, _)| here.insert(slot));
         let source = |slot| {
             let former = || map.owner_before(slot, self.group).unwrap_or(NO_GROUP);
             (slot, if here.contains(slot) { NO_GROUP } else { former() })
@@ -99,18 +99,18 @@ impl View<'_> {
 
     /// Proposes to record `holder` as the source group of those `slots`, awaited as of `epoch`, whose recorded source
     /// differs.
-    pub(super) fn propose_source(
+    pub(super) fn propose_source_update(
         self,
         holder: GroupId,
         epoch: u64,
         slots: &[SlotRun],
         effects: &mut MoveEffects,
     ) {
-        let is_news = |slot: &Slot| {
+        let is_new = |slot: &Slot| {
             self.slots.awaited_since_epoch(*slot).is_some_and(|since| since <= epoch)
                 && self.slots.source_of(*slot) != Some(holder)
         };
-        let slots = runs_of(slots_of(slots).filter(is_news).map(|slot| (slot, holder)));
+        let slots = runs_of(slots_of(slots).filter(is_new).map(|slot| (slot, holder)));
         if !slots.is_empty() && self.skips_epochs() {
             // Log the new source even on a full disk, because client redirects depend on it.
             effects.propose_with(&Order::Expect { slots }, true);

@@ -13,8 +13,8 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Order, SlotAssignment, parse_order};
 
 use super::halt::MigrationHalt;
-use super::legs::Moves;
-use super::state::{GroupState, NO_GROUP, slots_of};
+use super::slot_moves::SlotMoves;
+use super::state::{GroupSlots, NO_GROUP, slots_of};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::master::MasterState;
 
@@ -25,7 +25,7 @@ pub(crate) struct ApplyTarget<'a> {
     /// Keys, sessions, and the states of slots.
     pub machine: &'a mut Machine,
     /// The group's epoch and moving slots. `machine` stores an encoded copy.
-    pub slots: &'a mut GroupState,
+    pub slots: &'a mut GroupSlots,
     /// The shard master, in group 0. `machine` stores an encoded copy.
     pub shard_master: &'a mut MasterState,
     /// The newest map known here. Only for redirects: the state must not depend on it.
@@ -96,7 +96,7 @@ impl ApplyTarget<'_> {
                 self.store_slot_state();
             }
             Order::Thaw { slot, freeze_index } => {
-                self.machine.thaw_slot(slot, freeze_index)?;
+                self.machine.unfreeze_slot(slot, freeze_index)?;
                 self.slots.thaw(slot);
                 self.slots.refresh_slot(slot, self.machine);
                 self.store_slot_state();
@@ -159,7 +159,7 @@ impl ApplyTarget<'_> {
             Order::Evict { victims } if self.machine.rules().evicts_keys() => {
                 self.machine.evict(victims);
             }
-            // `AddLane` concerns only the merge, which takes it out of the log.
+            // `AddLane` does not change the state machine: the merger of the lanes' logs consumes it.
             Order::Govern { .. }
             | Order::FoundMaster { .. }
             | Order::Evict { .. }
@@ -199,7 +199,7 @@ impl ApplyTarget<'_> {
                 self.slots.set_halt(MigrationHalt { round, index, ..before });
                 self.store_slot_state();
             }
-            Order::Settle(award) => self.end_halt(&award)?,
+            Order::Settle(assignment) => self.end_halt(&assignment)?,
             Order::Reconcile {
                 epoch,
                 map,
@@ -224,11 +224,11 @@ impl ApplyTarget<'_> {
     }
 
     /// Ends a halt: the group serves the slots that the reconciliation assigned to it, and discards all others.
-    fn end_halt(&mut self, award: &SlotAssignment) -> Result<(), ControlError> {
-        if !self.slots.is_halted_for(award) {
+    fn end_halt(&mut self, assignment: &SlotAssignment) -> Result<(), ControlError> {
+        if !self.slots.is_halted_for(assignment) {
             return Err(ControlError::HaltMismatch);
         }
-        let kept: SlotSet = slots_of(&award.slots).collect();
+        let kept: SlotSet = slots_of(&assignment.slots).collect();
         for slot in Slot::all() {
             if kept.contains(slot) {
                 self.machine.force_serve_slot(slot);
@@ -236,7 +236,7 @@ impl ApplyTarget<'_> {
                 self.machine.discard_slot(slot);
             }
         }
-        self.slots.reset_to_epoch(award.epoch);
+        self.slots.reset_to_epoch(assignment.epoch);
         self.store_slot_state();
         Ok(())
     }
@@ -259,12 +259,12 @@ impl ApplyTarget<'_> {
         self.check_slot_states(lost, SlotState::Served)?;
         for run in gained {
             for slot in slots_of(std::slice::from_ref(run)) {
-                let begun = if run.group == NO_GROUP {
+                let result = if run.group == NO_GROUP {
                     self.machine.create_slot(slot)
                 } else {
                     self.machine.begin_import(slot).map(|_| ())
                 };
-                begun.expect("it is absent: looked at above");
+                result.expect("it is absent: looked at above");
             }
         }
         self.slots.begin_epoch(epoch, gained, lost);
@@ -277,7 +277,7 @@ impl ApplyTarget<'_> {
     fn adopt_epoch(
         &mut self,
         epoch: u64,
-        born: u64,
+        created_epoch: u64,
         owned: &[SlotRun],
         lost: &[SlotRun],
     ) -> Result<(), ControlError> {
@@ -285,8 +285,8 @@ impl ApplyTarget<'_> {
         if epoch <= present {
             return Err(ControlError::EpochMismatch { ordered: epoch, present });
         }
-        let (owned, lost) = (Moves::from_runs(owned, epoch), Moves::from_runs(lost, epoch));
-        let moving: Vec<(Slot, SlotState)> = self.machine.moving_slots().collect();
+        let (owned, lost) = (SlotMoves::from_runs(owned, epoch), SlotMoves::from_runs(lost, epoch));
+        let moving: Vec<(Slot, SlotState)> = self.machine.migrating_slots().collect();
         let is_open = |slot: &Slot| owned.get(*slot).is_some() == lost.get(*slot).is_some();
         let here = self.machine.served_slots().iter().chain(moving.iter().map(|(slot, _)| *slot));
         if let Some(slot) = here.into_iter().find(is_open) {
@@ -302,7 +302,7 @@ impl ApplyTarget<'_> {
                 self.machine.begin_import(slot).expect("it is absent");
             }
         }
-        self.slots.set_members_epoch(born);
+        self.slots.set_members_epoch(created_epoch);
         self.slots.adopt(epoch, &owned, &lost, self.machine);
         self.store_slot_state();
         Ok(())
@@ -324,8 +324,8 @@ impl ApplyTarget<'_> {
 
     fn check_slot_states(&self, runs: &[SlotRun], expected: SlotState) -> Result<(), ControlError> {
         let states = slots_of(runs).map(|slot| (slot, self.machine.slot_state(slot)));
-        let odd = states.into_iter().find(|(_, state)| *state != expected);
-        odd.map_or(Ok(()), |(slot, state)| Err(SlotError::WrongState { slot, state }.into()))
+        let unexpected = states.into_iter().find(|(_, state)| *state != expected);
+        unexpected.map_or(Ok(()), |(slot, state)| Err(SlotError::WrongState { slot, state }.into()))
     }
 
     fn check_epoch(&self, ordered: u64) -> Result<(), ControlError> {

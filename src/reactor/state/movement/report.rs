@@ -5,7 +5,7 @@ use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
 use super::effects::MoveEffects;
-use super::state::GroupState;
+use super::state::GroupSlots;
 use super::view::View;
 
 /// The interval between a group's progress reports to group 0's leader.
@@ -31,12 +31,12 @@ impl ProgressReporter {
     /// afterwards. The end of all moves is reported at once, because an operator may be waiting for
     /// it.
     pub(super) fn send(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
-        let present = progress_of(view.slots);
-        let news = self.last_sent.is_none_or(|(said, _)| said != present);
-        if news {
+        let current = progress_of(view.slots);
+        let changed = self.last_sent.is_none_or(|(reported, _)| reported != current);
+        if changed {
             self.repeats_left = REPORT_REPEATS;
         }
-        let is_at_rest = news && !view.slots.has_moving_slots();
+        let is_at_rest = changed && !view.slots.has_moving_slots();
         let due =
             self.last_sent.filter(|_| !is_at_rest).map_or(now, |(_, at)| at + REPORT_INTERVAL);
         if self.repeats_left == 0 {
@@ -46,12 +46,12 @@ impl ProgressReporter {
             return effects.wake(due);
         }
         let count = |slots: usize| u32::try_from(slots).expect("there are SLOT_COUNT slots");
-        let (epoch, members_epoch, incoming, outgoing) = present;
+        let (epoch, members_epoch, incoming, outgoing) = current;
         let (incoming, outgoing) = (count(incoming), count(outgoing));
         let group = view.group;
         let message = Message::Progress { group, epoch, members_epoch, incoming, outgoing };
         effects.send(META, &message);
-        self.last_sent = Some((present, now));
+        self.last_sent = Some((current, now));
         self.repeats_left -= 1;
         if self.repeats_left > 0 {
             effects.wake(now + REPORT_INTERVAL);
@@ -59,7 +59,7 @@ impl ProgressReporter {
     }
 }
 
-pub(crate) fn progress_of(slots: &GroupState) -> Progress {
+pub(crate) fn progress_of(slots: &GroupSlots) -> Progress {
     let (arriving, leaving) = (slots.arriving_slots().len(), slots.leaving_slots().len());
     (slots.epoch(), slots.members_epoch(), arriving, leaving)
 }

@@ -25,7 +25,7 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::SlotAssignment;
 
 use super::halt::MigrationHalt;
-use super::legs::{Moves, SlotMove, StateError, read_array};
+use super::slot_moves::{SlotMove, SlotMoves, StateError, read_array};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The format number and header size of the encoded state of a group that has gone through every epoch in order.
@@ -41,7 +41,7 @@ pub(crate) const NO_GROUP: GroupId = META;
 
 /// A destination group's answer about a slot that another group has frozen for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HandoverVerdict {
+pub(super) enum HandoverStatus {
     /// The destination serves the slot, or has served it.
     Taken,
     /// The destination will never serve the slot from this freeze.
@@ -57,21 +57,21 @@ pub(super) enum HandoverVerdict {
 /// The fields up to `halt` are replicated. `importing` and `leaving_slots` follow from them and from the
 /// states of the slots, and say what is left to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupState {
+pub(crate) struct GroupSlots {
     /// The epoch that the group has begun; 0 before its first. Only rises.
     epoch: u64,
-    /// The last epoch that the group entered after finishing all earlier ones. Equals `epoch` until it adopts a map.
+    /// The last epoch that the group entered after finishing all earlier ones. Equals `epoch` until it skips to a map.
     sequential_epoch: u64,
     /// The latest epoch whose membership change the group has completed. Never decreases.
     members_epoch: u64,
     /// The slots that the epoch gives the group, each with its source and the epoch since which it
     /// is awaited.
-    gained_slots: Moves,
+    gained_slots: SlotMoves,
     /// The slots that the epoch takes from the group, each with its new owner.
-    lost_slots: Moves,
+    lost_slots: SlotMoves,
     /// The destination and epoch of the last freeze of each slot that was not served here when the epoch began, and has
     /// not been thawed.
-    past_freezes: Moves,
+    past_freezes: SlotMoves,
     /// Set while slot moves are halted, from a forced recovery or a reconciliation until the slots are reassigned.
     halt: Option<MigrationHalt>,
     /// The groups declared lost by a forced recovery under a version without reconciliation, until it is logged again
@@ -85,7 +85,7 @@ pub(crate) struct GroupState {
     change_count: u64,
 }
 
-impl GroupState {
+impl GroupSlots {
     /// Returns the state of a group that has finished all moves of `epoch`.
     #[cfg(test)]
     pub(crate) fn converged_at(epoch: u64) -> Self {
@@ -98,8 +98,8 @@ impl GroupState {
             // Group 0 has no slots, and stores the shard master in this metadata instead.
             return Ok(Self::default());
         }
-        let (halt, annex) = MigrationHalt::decode(machine.host_metadata())?;
-        let mut state = Self { halt, ..Self::decode(annex)? };
+        let (halt, metadata) = MigrationHalt::decode(machine.host_metadata())?;
+        let mut state = Self { halt, ..Self::decode(metadata)? };
         state.refresh_all_slots(machine);
         Ok(state)
     }
@@ -110,7 +110,7 @@ impl GroupState {
     }
 
     /// Whether the group has begun its first epoch.
-    pub(crate) const fn has_begun(&self) -> bool {
+    pub(crate) const fn has_first_epoch(&self) -> bool {
         self.epoch > 0
     }
 
@@ -123,11 +123,11 @@ impl GroupState {
         self.halt.as_ref()
     }
 
-    /// Whether the slot assignment `award` was made for the group's current halt.
-    pub(super) fn is_halted_for(&self, award: &SlotAssignment) -> bool {
-        self.halt
-            .as_ref()
-            .is_some_and(|halt| (halt.round, halt.index) == (award.round, award.halt_index))
+    /// Whether the slot assignment `assignment` was made for the group's current halt.
+    pub(super) fn is_halted_for(&self, assignment: &SlotAssignment) -> bool {
+        self.halt.as_ref().is_some_and(|halt| {
+            (halt.round, halt.index) == (assignment.round, assignment.halt_index)
+        })
     }
 
     /// Returns the groups declared lost by a forced recovery that must be logged again under a newer version.
@@ -154,7 +154,7 @@ impl GroupState {
 
     pub(super) fn may_begin_epoch(&self, epoch: u64) -> bool {
         let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
-        !self.has_begun() && epoch > 0 || is_next
+        !self.has_first_epoch() && epoch > 0 || is_next
     }
 
     /// Whether the group has adopted a map directly, instead of going through every epoch in order.
@@ -203,16 +203,16 @@ impl GroupState {
     }
 
     pub(super) fn source_of(&self, slot: Slot) -> Option<GroupId> {
-        self.gained_slots.get(slot).map(|leg| leg.group)
+        self.gained_slots.get(slot).map(|it| it.group)
     }
 
     pub(super) fn target_of(&self, slot: Slot) -> Option<GroupId> {
-        self.lost_slots.get(slot).map(|leg| leg.group)
+        self.lost_slots.get(slot).map(|it| it.group)
     }
 
     /// The epoch since which the group awaits `slot`, if it does.
     pub(super) fn awaited_since_epoch(&self, slot: Slot) -> Option<u64> {
-        self.gained_slots.get(slot).filter(|_| self.importing.contains(&slot)).map(|leg| leg.epoch)
+        self.gained_slots.get(slot).filter(|_| self.importing.contains(&slot)).map(|it| it.epoch)
     }
 
     /// Whether the group accepts chunks of `slot` that were sent for the move of epoch `number`.
@@ -228,24 +228,24 @@ impl GroupState {
         self.past_freezes.get(slot).or_else(|| self.lost_slots.get(slot))
     }
 
-    /// This group's verdict on the freeze `number` of a slot that another group has frozen for it.
-    pub(super) fn handover_verdict(
+    /// Returns whether this group has taken, is fetching or refuses a slot that its source froze in epoch `number`.
+    pub(super) fn handover_status(
         &self,
         slot: Slot,
         number: u64,
         machine: &Machine,
-    ) -> HandoverVerdict {
+    ) -> HandoverStatus {
         if number > self.epoch {
-            return HandoverVerdict::EpochNotReached;
+            return HandoverStatus::EpochNotReached;
         }
-        let passed_on = self.handover_of(slot).is_some_and(|leg| leg.epoch >= number);
+        let passed_on = self.handover_of(slot).is_some_and(|it| it.epoch >= number);
         let passed_on = passed_on && !is_planted(PlantedBug::PassedOnIsRefused);
         if number < self.sequential_epoch || machine.served_slots().contains(slot) || passed_on {
-            HandoverVerdict::Taken
+            HandoverStatus::Taken
         } else if self.accepts_chunks(slot, number) {
-            HandoverVerdict::Fetching
+            HandoverStatus::Fetching
         } else {
-            HandoverVerdict::Refused
+            HandoverStatus::Refused
         }
     }
 
@@ -253,13 +253,13 @@ impl GroupState {
     pub(crate) fn redirect_target(&self, group: GroupId, slot: Slot, map: &ShardMap) -> GroupId {
         let source = self.source_of(slot).filter(|_| self.importing.contains(&slot));
         if self.has_adopted() {
-            // Freeze epochs rise with each move, so following destinations ends at the slot's holder. A group that
-            // never had the slot redirects through the map's former owners to one that had it.
-            let taker = self.handover_of(slot).map(|leg| leg.group);
+            // Each move has a higher epoch, so a chain of redirects to destination groups ends at the slot's holder. A
+            // group that never had the slot redirects through the map's former owners to one that had it.
+            let destination = self.handover_of(slot).map(|it| it.group);
             let may_have = |other: &GroupId| {
                 *other != NO_GROUP && (map.epoch < self.epoch || map.group(*other).is_some())
             };
-            let known = source.into_iter().chain(taker).find(may_have);
+            let known = source.into_iter().chain(destination).find(may_have);
             let owner = Some(map.group_of(slot)).filter(|&owner| owner != group);
             return known.or_else(|| map.owner_before(slot, group)).or(owner).unwrap_or(NO_GROUP);
         }
@@ -273,27 +273,34 @@ impl GroupState {
     /// Advances to the next shard map epoch. All slot moves of the previous epoch must be finished.
     pub(super) fn begin_epoch(&mut self, epoch: u64, gained: &[SlotRun], lost: &[SlotRun]) {
         assert!(!self.has_moving_slots(), "epoch {} has more to do", self.epoch);
-        if !self.has_begun() {
+        if !self.has_first_epoch() {
             self.members_epoch = epoch;
         }
         (self.epoch, self.sequential_epoch) = (epoch, epoch);
         (self.gained_slots, self.lost_slots) =
-            (Moves::from_runs(gained, epoch), Moves::from_runs(lost, epoch));
+            (SlotMoves::from_runs(gained, epoch), SlotMoves::from_runs(lost, epoch));
         self.change_count += 1;
     }
 
     /// Skips to a later epoch, even with unfinished moves. `owned` maps the group's slots in that epoch to their likely
     /// holders. `lost` maps other slots, including all others in `machine`, to their owners.
-    pub(super) fn adopt(&mut self, epoch: u64, owned: &Moves, lost: &Moves, machine: &Machine) {
+    pub(super) fn adopt(
+        &mut self,
+        epoch: u64,
+        owned: &SlotMoves,
+        lost: &SlotMoves,
+        machine: &Machine,
+    ) {
         assert!(epoch > self.epoch, "epoch {epoch} adopted in {}", self.epoch);
         let is_away = |(slot, _): &(Slot, SlotMove)| !machine.served_slots().contains(*slot);
         let mut gone: BTreeMap<Slot, SlotMove> = self.past_freezes.iter().filter(is_away).collect();
-        for (slot, leg) in self.lost_slots.iter().filter(is_away) {
-            gone.entry(slot).or_insert(leg);
+        for (slot, slot_move) in self.lost_slots.iter().filter(is_away) {
+            gone.entry(slot).or_insert(slot_move);
         }
         let awaited = |(slot, SlotMove { group, .. })| {
-            let taker = gone.get(&slot).map(|leg| leg.group).filter(|_| group == NO_GROUP);
-            let new = SlotMove { group: taker.unwrap_or(group), epoch: self.epoch + 1 };
+            let destination =
+                gone.get(&slot).map(|slot_move| slot_move.group).filter(|_| group == NO_GROUP);
+            let new = SlotMove { group: destination.unwrap_or(group), epoch: self.epoch + 1 };
             (slot, self.gained_slots.get(slot).unwrap_or(new))
         };
         self.gained_slots = owned.iter().filter(is_away).map(awaited).collect();
@@ -307,11 +314,11 @@ impl GroupState {
         self.refresh_all_slots(machine);
     }
 
-    /// Corrects the source of those gained slots that `slots` names.
+    /// Updates the recorded source group of each incoming slot that is listed in `slots`.
     pub(super) fn update_sources(&mut self, slots: &[SlotRun]) {
-        let holders = Moves::from_runs(slots, self.epoch);
-        let corrected = |(slot, leg): (Slot, SlotMove)| {
-            (slot, SlotMove { group: holders.get(slot).unwrap_or(leg).group, ..leg })
+        let holders = SlotMoves::from_runs(slots, self.epoch);
+        let corrected = |(slot, slot_move): (Slot, SlotMove)| {
+            (slot, SlotMove { group: holders.get(slot).unwrap_or(slot_move).group, ..slot_move })
         };
         self.gained_slots = self.gained_slots.iter().map(corrected).collect();
         self.change_count += 1;
@@ -324,12 +331,12 @@ impl GroupState {
 
     /// Records that the group has completed the membership change of `epoch`. Returns whether the state changed.
     pub(super) fn set_members_epoch(&mut self, epoch: u64) -> bool {
-        let news = epoch > self.members_epoch;
-        if news {
+        let is_newer = epoch > self.members_epoch;
+        if is_newer {
             self.members_epoch = epoch;
             self.change_count += 1;
         }
-        news
+        is_newer
     }
 
     /// Counts a change that is stored only in the state machine, such as an imported chunk or a version upgrade.
@@ -349,8 +356,8 @@ impl GroupState {
 
     /// Recomputes `importing` and `leaving_slots`, after an epoch has begun or the state was decoded.
     pub(super) fn refresh_all_slots(&mut self, machine: &Machine) {
-        let other_than = |legs: &Moves, done| {
-            let slots = legs.iter().map(|(slot, _)| slot);
+        let other_than = |moves: &SlotMoves, done| {
+            let slots = moves.iter().map(|(slot, _)| slot);
             slots.filter(|&slot| machine.slot_state(slot) != done).collect()
         };
         self.importing = other_than(&self.gained_slots, SlotState::Served);
@@ -367,35 +374,35 @@ impl GroupState {
         out.extend_from_slice(&if has_adopted { FORMAT_V2 } else { FORMAT_V1 }.to_le_bytes());
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.members_epoch.to_le_bytes());
-        out.extend_from_slice(&self.gained_slots.count().to_le_bytes());
-        out.extend_from_slice(&self.lost_slots.count().to_le_bytes());
+        out.extend_from_slice(&self.gained_slots.run_count().to_le_bytes());
+        out.extend_from_slice(&self.lost_slots.run_count().to_le_bytes());
         if has_adopted {
-            out.extend_from_slice(&self.past_freezes.count().to_le_bytes());
+            out.extend_from_slice(&self.past_freezes.run_count().to_le_bytes());
             out.extend_from_slice(&self.sequential_epoch.to_le_bytes());
         }
-        for legs in [&self.gained_slots, &self.lost_slots, &self.past_freezes] {
-            legs.encode(has_adopted, &mut out);
+        for moves in [&self.gained_slots, &self.lost_slots, &self.past_freezes] {
+            moves.encode(has_adopted, &mut out);
         }
         Bytes::copy_of(&out)
     }
 
     /// Decodes the stored state that follows any halt record. It is empty before the group's first epoch.
-    fn decode(annex: &[u8]) -> Result<Self, StateError> {
-        if annex.is_empty() {
+    fn decode(metadata: &[u8]) -> Result<Self, StateError> {
+        if metadata.is_empty() {
             return Ok(Self::default());
         }
-        let wrong = StateError::WrongLength(annex.len());
+        let wrong = StateError::WrongLength(metadata.len());
         let (has_adopted, header_bytes) =
-            match annex.first_chunk().map(|it| u32::from_le_bytes(*it)) {
+            match metadata.first_chunk().map(|it| u32::from_le_bytes(*it)) {
                 Some(FORMAT_V1) => (false, HEADER_BYTES_V1),
                 Some(FORMAT_V2) => (true, HEADER_BYTES_V2),
                 Some(format) => return Err(StateError::UnknownFormat(format)),
                 None => return Err(wrong),
             };
-        let (header, runs) = annex.split_at_checked(header_bytes).ok_or(wrong)?;
+        let (header, runs) = metadata.split_at_checked(header_bytes).ok_or(wrong)?;
         let word = |at| u64::from_le_bytes(read_array(header, at));
         let bytes = |at| {
-            u32::from_le_bytes(read_array(header, at)) as usize * Moves::run_bytes(has_adopted)
+            u32::from_le_bytes(read_array(header, at)) as usize * SlotMoves::run_bytes(has_adopted)
         };
         let (gained, runs) = runs.split_at_checked(bytes(20)).ok_or(wrong)?;
         let (lost, gone) = runs.split_at_checked(bytes(24)).ok_or(wrong)?;
@@ -410,9 +417,9 @@ impl GroupState {
             epoch,
             sequential_epoch,
             members_epoch: word(12),
-            gained_slots: Moves::decode(gained, common)?,
-            lost_slots: Moves::decode(lost, common)?,
-            past_freezes: Moves::decode(gone, common)?,
+            gained_slots: SlotMoves::decode(gained, common)?,
+            lost_slots: SlotMoves::decode(lost, common)?,
+            past_freezes: SlotMoves::decode(gone, common)?,
             ..Self::default()
         })
     }

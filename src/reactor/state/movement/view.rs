@@ -3,17 +3,17 @@
 use sunstar_base::{ClusterVersion, GroupId, WallTime};
 use sunstar_kv::Machine;
 
-use super::room::Budget;
-use super::state::GroupState;
+use super::import_budget::ImportBudget;
+use super::state::GroupSlots;
 
 /// The state that a leader reads to decide about its group's slots.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub group: GroupId,
     pub machine: &'a Machine,
-    pub slots: &'a GroupState,
+    pub slots: &'a GroupSlots,
     /// Whether control entries are queued or unapplied, so that the state is about to change.
-    pub is_changing: bool,
+    pub has_pending_control: bool,
     /// The capacity and settings that the core provides for the group's slot moves.
     pub resources: MoveResources,
 }
@@ -22,7 +22,7 @@ pub(crate) struct View<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct MoveResources {
     /// The memory and log space that can still be reserved for incoming slots.
-    pub capacity: Budget,
+    pub capacity: ImportBudget,
     /// Whether the disk is full, so that only frozen slots are fetched.
     pub disk_full: bool,
     /// Whether copy-on-write images hold so much memory that exports must be sent without rate limiting.

@@ -1,9 +1,9 @@
 //! The snapshots that a core is writing, sending and restoring.
 
-pub(crate) mod pace;
+pub(crate) mod outgoing;
 pub(crate) mod receiving;
-pub(crate) mod sendings;
 pub(crate) mod stream;
+pub(crate) mod throttle;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,11 +13,11 @@ use sunstar_kv::{GarbageQueue, Machine};
 use sunstar_merge::Cut;
 use sunstar_raft::SnapshotMeta;
 
-use self::pace::SnapshotThrottle;
+use self::outgoing::OutgoingSnapshots;
 use self::receiving::SnapshotReceiver;
-use self::sendings::OutgoingSnapshots;
 use self::stream::SnapshotStream;
-use super::memory::cost::{Cost, ImageUse};
+use self::throttle::SnapshotThrottle;
+use super::memory::image_cost::{Cost, ImageUse};
 use crate::effects::{Effects, SnapshotWrite};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -49,7 +49,7 @@ pub(crate) struct Snapshots {
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
-    installs: VecDeque<(GroupId, SnapshotMeta, Install)>,
+    installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
     /// The groups whose received chunks wait to be restored, each once, served in turn.
     pub restore_queue: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
@@ -69,10 +69,10 @@ impl Snapshots {
         self.outgoing.deadline().into_iter().chain(self.paused_until).chain(self.resume_at).min()
     }
 
-    /// Passes the states that finished transfers held to `remains`, to be freed.
-    pub(crate) fn discard_ended(&mut self, remains: &mut GarbageQueue) {
+    /// Passes the states that finished transfers held to `garbage`, to be freed.
+    pub(crate) fn discard_ended(&mut self, garbage: &mut GarbageQueue) {
         for stream in self.outgoing.take_ended() {
-            remains.add_snapshot(stream.into_contents());
+            garbage.add_snapshot(stream.into_contents());
         }
     }
 
@@ -89,7 +89,12 @@ impl Snapshots {
         self.finished_count
     }
 
-    pub(crate) fn queue_install(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
+    pub(crate) fn queue_install(
+        &mut self,
+        group: GroupId,
+        meta: SnapshotMeta,
+        install: PendingInstall,
+    ) {
         self.installs.push_back((group, meta, install));
     }
 
@@ -107,9 +112,9 @@ impl Snapshots {
 
     /// The most bytes of state that the snapshots being written or sent may hold, if all of it is
     /// overwritten meanwhile.
-    pub(crate) fn frozen_bytes(&self) -> u64 {
-        let job = self.write_job.as_ref().map_or(0, |job| job.stream.frozen_bytes());
-        job + self.outgoing.frozen_bytes()
+    pub(crate) fn retained_bytes_max(&self) -> u64 {
+        let job = self.write_job.as_ref().map_or(0, |job| job.stream.retained_bytes_max());
+        job + self.outgoing.retained_bytes_max()
     }
 
     /// Whether snapshots are being written or sent.
@@ -129,7 +134,8 @@ impl Snapshots {
         if let Some(WriteJob { group, purpose: WritePurpose::Compaction, stream, .. }) =
             &mut self.write_job
         {
-            let (bytes, bytes_max) = (stream.measure(state(*group), pages), stream.frozen_bytes());
+            let (bytes, bytes_max) =
+                (stream.measure(state(*group), pages), stream.retained_bytes_max());
             // This image is never dropped: the log cannot be compacted without it, and the disk write always progresses.
             let used_for = ImageUse::Disk;
             costs.push(Cost { group: *group, used_for, bytes, bytes_max, is_pinned: true });
@@ -142,12 +148,12 @@ impl Snapshots {
     }
 
     /// The received state that has waited longest to be written.
-    pub(crate) fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, Install)> {
+    pub(crate) fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, PendingInstall)> {
         self.installs.pop_front()
     }
 
-    pub(crate) fn slow_down(&mut self, pace: SnapshotThrottle) {
-        self.write_job.iter_mut().for_each(|job| job.throttle = Some(pace));
+    pub(crate) fn set_throttle(&mut self, throttle: SnapshotThrottle) {
+        self.write_job.iter_mut().for_each(|job| job.throttle = Some(throttle));
     }
 
     /// Returns whether the rate limit delays the next chunk. `logged` is the bytes logged since startup. The limit is
@@ -213,11 +219,11 @@ pub(crate) enum WritePurpose {
     /// The snapshot compacts the log, so that segments can be freed.
     Compaction,
     /// The snapshot was received to replace the replica's lagging or diverged state.
-    Install(Box<Install>),
+    Install(Box<PendingInstall>),
 }
 
 /// A received state that replaces the replica's once it is durable.
-pub(crate) struct Install {
+pub(crate) struct PendingInstall {
     pub from: NodeId,
     /// The number of the transfer that brought the state.
     pub transfer: u64,

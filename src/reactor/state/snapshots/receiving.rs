@@ -10,7 +10,7 @@ use crate::messages::chunk::Chunk;
 
 /// A snapshot being received from a leader. The transfer ends with that leader's term.
 pub(crate) struct SnapshotReceiver {
-    pub sender: Sender,
+    pub sender: TransferId,
     /// The index and term of the last entry that the sender says the snapshot covers.
     pub last_entry: (Index, Term),
     /// Chunks that arrived and are yet to be restored, in order, without gaps.
@@ -30,7 +30,7 @@ pub(crate) struct SnapshotReceiver {
 /// Identifies one transfer. A leader is one process throughout its term, and numbers its transfers
 /// in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sender {
+pub(crate) struct TransferId {
     pub node: NodeId,
     pub term: Term,
     pub transfer: u64,
@@ -46,7 +46,7 @@ pub(crate) enum ChunkResult {
 }
 
 impl SnapshotReceiver {
-    pub(crate) fn new(sender: Sender, last_entry: (Index, Term)) -> Self {
+    pub(crate) fn new(sender: TransferId, last_entry: (Index, Term)) -> Self {
         Self {
             sender,
             last_entry,
@@ -83,16 +83,16 @@ impl SnapshotReceiver {
 
     /// Restores the next chunk. Returns how long it was, if there was one.
     pub(crate) fn restore_chunk(&mut self) -> Option<usize> {
-        let piece = self.queued_chunks.pop_front()?;
-        self.loader.feed(&piece);
-        self.restored_bytes += piece.len() as u64;
-        Some(piece.len())
+        let chunk = self.queued_chunks.pop_front()?;
+        self.loader.feed(&chunk);
+        self.restored_bytes += chunk.len() as u64;
+        Some(chunk.len())
     }
 
-    /// Passes the partly restored state to `remains`, to be freed.
-    pub(crate) fn discard(self, remains: &mut GarbageQueue) {
+    /// Passes the partly restored state to `garbage`, to be freed.
+    pub(crate) fn discard(self, garbage: &mut GarbageQueue) {
         if let Some(restore) = self.loader.into_restore() {
-            remains.add_restore(restore);
+            garbage.add_restore(restore);
         }
     }
 }

@@ -15,10 +15,10 @@ use sunstar_wal::{self as wal, SnapshotHeader, SnapshotWriter};
 
 use crate::config::RecoverError;
 use crate::state::master::master_of;
-use crate::state::movement::state::GroupState;
+use crate::state::movement::state::GroupSlots;
 
 /// The approximate size of a snapshot chunk, which bounds the work of one event-loop turn.
-pub(crate) const PIECE_BYTES: usize = 256 << 10;
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
 pub(crate) struct SnapshotStream {
     /// The snapshot's position in its group's own log.
@@ -28,7 +28,7 @@ pub(crate) struct SnapshotStream {
     writer: SnapshotWriter,
     contents: kv::Snapshot,
     /// The bytes of the state when the snapshot was taken.
-    frozen_bytes: u64,
+    retained_bytes_max: u64,
     is_header_sent: bool,
     /// A chunk that is being returned in parts, and the number of its bytes already returned.
     split_chunk: Option<(Vec<u8>, usize)>,
@@ -59,13 +59,13 @@ impl SnapshotStream {
     ) -> Self {
         let writer =
             SnapshotWriter::new(&build_header(identity, group, &meta, lane_positions.as_ref()));
-        let frozen_bytes = machine.bytes();
+        let retained_bytes_max = machine.bytes();
         Self {
             meta,
             lane_positions,
             writer,
             contents: machine.snapshot(),
-            frozen_bytes,
+            retained_bytes_max,
             is_header_sent: false,
             split_chunk: None,
         }
@@ -84,23 +84,23 @@ impl SnapshotStream {
         self.contents.overwritten_bytes()
     }
 
-    /// The most bytes of state that the stream may hold.
-    pub(crate) fn frozen_bytes(&self) -> u64 {
-        self.frozen_bytes
+    /// Returns an upper bound on the bytes of state that this snapshot keeps in memory.
+    pub(crate) fn retained_bytes_max(&self) -> u64 {
+        self.retained_bytes_max
     }
 
     /// As [`Self::next_chunk`], but splits chunks of more than `bytes_max` bytes. The last chunk is small, and stays whole.
     pub(super) fn next_chunk_within(&mut self, bytes_max: usize) -> (Vec<u8>, bool) {
-        let (piece, from) = match self.split_chunk.take() {
+        let (chunk, from) = match self.split_chunk.take() {
             Some(divided) => divided,
             None => match self.next_chunk() {
-                (piece, false) if piece.len() > bytes_max => (piece, 0),
+                (chunk, false) if chunk.len() > bytes_max => (chunk, 0),
                 whole => return whole,
             },
         };
-        let end = piece.len().min(bytes_max.saturating_add(from));
-        let part = piece[from..end].to_vec();
-        self.split_chunk = (end < piece.len()).then_some((piece, end));
+        let end = chunk.len().min(bytes_max.saturating_add(from));
+        let part = chunk[from..end].to_vec();
+        self.split_chunk = (end < chunk.len()).then_some((chunk, end));
         (part, false)
     }
 
@@ -110,7 +110,7 @@ impl SnapshotStream {
             self.is_header_sent = true;
             return (self.writer.encoded_header(), false);
         }
-        match self.contents.next_chunk(PIECE_BYTES) {
+        match self.contents.next_chunk(CHUNK_BYTES) {
             Some(chunk) => (self.writer.encode_chunk(&chunk), false),
             None => (self.writer.encode_footer(), true),
         }
@@ -238,9 +238,9 @@ impl Loader {
         let contents = |error| LoadError::Contents(group, error);
         let restore = self.restore.ok_or(contents(kv::RestoreError::Incomplete))?;
         let machine = restore.finish().map_err(contents)?;
-        let annex = |error: String| LoadError::Metadata(group, error);
-        GroupState::load(&machine).map_err(|error| annex(error.to_string()))?;
-        master_of(&machine).map_err(|error| annex(error.to_string()))?;
+        let metadata_error = |error: String| LoadError::Metadata(group, error);
+        GroupSlots::load(&machine).map_err(|error| metadata_error(error.to_string()))?;
+        master_of(&machine).map_err(|error| metadata_error(error.to_string()))?;
         let lane_positions = (!header.merge_position.is_empty())
             .then(|| Cut::decode(&header.merge_position))
             .transpose();

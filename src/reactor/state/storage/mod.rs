@@ -1,18 +1,18 @@
 //! The core's log, and the applied entries that it still keeps.
 
+mod entry_cache;
 pub(crate) mod old_entries;
 pub(crate) mod persistence;
 mod segment_waits;
 pub(crate) mod stall;
-mod trailing;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId};
 use sunstar_raft::{self as raft, Raft};
 use sunstar_wal::{BatchNumber, EntryRecord, LogError, SegmentId};
 
-use self::old_entries::{LogReadQueue, Request};
-use self::trailing::EntryCache;
+use self::entry_cache::EntryCache;
+use self::old_entries::{LogReadQueue, ReadPurpose};
 
 /// Applied entries that the core still keeps, in memory or in old segments.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(crate) struct LogRetention {
     /// The instructions executed for entries since the cost of a log replay was last checked.
     pub recent_instructions: u64,
     /// Whether the volume has space for long logs as well as snapshots (`storage::length`); false until that is known.
-    pub has_disk_room: bool,
+    pub has_disk_space: bool,
     /// The followers that are catching up, each with the first entry that is kept for it (`storage::laggards`).
     pub lagging_followers: VecMap<(GroupId, NodeId), Index>,
     /// Whether a lagging follower was added whose entries the log has not yet been told to retain.
@@ -45,7 +45,7 @@ impl LogRetention {
     /// Queues reads of the entries that Raft wants for followers and no longer has in memory.
     pub(crate) fn queue_entry_reads(&mut self, group: GroupId, output: &mut raft::Output) {
         for raft::EntriesRequest { to, from, .. } in output.entries_wanted.drain(..) {
-            self.old_entries.enqueue(Request::Entries { group, from, to });
+            self.old_entries.enqueue(ReadPurpose::Entries { group, from, to });
             if !self.lagging_followers.contains_key(&(group, to)) {
                 self.retain_for_follower(group, to, from);
             }

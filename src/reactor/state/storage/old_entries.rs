@@ -9,10 +9,10 @@ use sunstar_wal::{BatchNumber, ReadSpan};
 use crate::effects::LogRead;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Request {
+pub(crate) enum ReadPurpose {
     /// Entries of a group from the index `from` on, for the follower `to`.
     Entries { group: GroupId, from: Index, to: NodeId },
-    /// Entries to be written again, from this batch of the oldest segment on.
+    /// Live entries to copy out of the oldest segment so that it can be freed, starting at this batch.
     SegmentRewrite(BatchNumber),
     /// Entry payloads that recovery has left on disk. These reads bypass the queue.
     UnloadedPayloads,
@@ -20,26 +20,26 @@ pub(crate) enum Request {
 
 #[derive(Debug, Default)]
 pub(crate) struct LogReadQueue {
-    pub waiting: VecDeque<Request>,
+    pub waiting: VecDeque<ReadPurpose>,
     /// The reads in flight, by number.
-    pub in_flight: VecMap<u64, (Request, ReadSpan)>,
+    pub in_flight: VecMap<u64, (ReadPurpose, ReadSpan)>,
     /// The number of log reads started since startup. It also serves as the read ID, and is shown in the status.
     pub started_count: u64,
 }
 
 impl LogReadQueue {
-    pub(crate) fn enqueue(&mut self, wanted: Request) {
+    pub(crate) fn enqueue(&mut self, wanted: ReadPurpose) {
         self.waiting.push_back(wanted);
     }
 
-    pub(crate) fn begin(&mut self, wanted: Request, stretch: ReadSpan) -> LogRead {
+    pub(crate) fn begin(&mut self, wanted: ReadPurpose, span: ReadSpan) -> LogRead {
         self.started_count += 1;
-        let ReadSpan { segment, offset, length, .. } = stretch;
-        self.in_flight.insert(self.started_count, (wanted, stretch));
+        let ReadSpan { segment, offset, length, .. } = span;
+        self.in_flight.insert(self.started_count, (wanted, span));
         LogRead { read_id: self.started_count, segment, offset, length }
     }
 
-    pub(crate) fn end(&mut self, read: u64) -> (Request, ReadSpan) {
+    pub(crate) fn end(&mut self, read: u64) -> (ReadPurpose, ReadSpan) {
         self.in_flight.remove(&read).expect("a read ends once")
     }
 }

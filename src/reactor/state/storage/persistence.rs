@@ -23,8 +23,8 @@ use crate::planted::{PlantedBug, is_planted};
 /// durable, so damage cannot be mistaken for a torn tail.
 const IDLE_SEAL_AFTER: Micros = Micros::from_millis(500);
 
-/// How long after staging a follower's entries a leader's own write waits to share a batch with more of them. It is
-/// also the longest that a slow follower delays a commit.
+/// How long a leader's log write may wait to be batched with follower entries, counted from when those were last
+/// staged. It is also the longest that a slow follower delays a commit.
 const LEADER_WRITE_DELAY: Micros = Micros::from_millis(1);
 
 /// The bytes of leaders' staged entries at which they are written without waiting to batch with followers' entries.
@@ -68,7 +68,7 @@ pub(crate) struct Persistence {
     space_reserve: wal::DiskReserve,
     removals: Vec<wal::SegmentId>,
     /// Whether the next event-loop turn must write a batch that records which segments were released.
-    announces_releases: bool,
+    must_log_releases: bool,
     scratch: Vec<wal::SegmentWrite>,
     wanted_segments: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
@@ -94,7 +94,7 @@ impl Persistence {
             seal_at: None,
             space_reserve: wal::DiskReserve::default(),
             removals: Vec::new(),
-            announces_releases: false,
+            must_log_releases: false,
             scratch: Vec::new(),
             wanted_segments: Vec::new(),
             batches: 0,
@@ -122,15 +122,14 @@ impl Persistence {
         self.space_reserve.is_full()
     }
 
-    /// Whether the disk is full and half of the reserve is used. The rest is kept for what no group
-    /// can do without: terms and votes.
+    /// Whether the disk is full and half of the log's reserved space is used. The rest is kept for terms and votes.
     pub(crate) fn is_reserve_low(&self) -> bool {
         self.space_reserve.is_low(&self.log)
     }
 
     /// Stages the records that a Raft step wants durable, and the actions that wait for them.
     /// Empties those parts of `output`.
-    pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output, by: StagingRole) {
+    pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output, role: StagingRole) {
         if let Some(hard_state) = output.hard_state.take() {
             let raft::HardState { term, vote } = hard_state;
             self.log.stage_hard_state(group, wal::HardStateRecord { term, vote });
@@ -140,7 +139,7 @@ impl Persistence {
             last = Some((entry.term, entry.index));
             self.log.stage_entry(group, convert::entry_to_record(entry));
         }
-        match by {
+        match role {
             StagingRole::Follower(now) if last.is_some() => {
                 self.delay_until = now + LEADER_WRITE_DELAY;
             }
@@ -179,7 +178,7 @@ impl Persistence {
         if self.seal_at.is_some_and(|at| at <= now) {
             self.seal_idle_log(now);
         }
-        if std::mem::take(&mut self.announces_releases)
+        if std::mem::take(&mut self.must_log_releases)
             && let Some(batch) = self.log.seal_release_batch(&mut self.scratch)
         {
             self.newest_batch = batch;
@@ -219,7 +218,7 @@ impl Persistence {
     }
 
     /// Records that a snapshot is durable, so that the log may create its spare segments again.
-    pub(crate) fn snapshot_made(&mut self) {
+    pub(crate) fn snapshot_completed(&mut self) {
         self.space_reserve.snapshot_completed();
         self.removals.extend(self.log.discard_idle_spare());
     }
@@ -228,11 +227,11 @@ impl Persistence {
     pub(crate) fn remove_spare_segments(&mut self, files_max: u64) {
         self.removals.extend(std::iter::from_fn(|| self.log.discard_excess_spare(files_max)));
         // A released segment only becomes a spare with the next batch, so an idle log must be made to write one.
-        self.announces_releases = self.log.has_excess_released_segments(files_max);
+        self.must_log_releases = self.log.has_excess_released_segments(files_max);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if self.announces_releases || !self.removals.is_empty() {
+        if self.must_log_releases || !self.removals.is_empty() {
             return Some(Time(0));
         }
         self.seal_at.into_iter().chain(self.space_reserve.retry_at()).chain(self.write_due()).min()

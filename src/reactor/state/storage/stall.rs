@@ -37,14 +37,14 @@ impl DiskStall {
             && durable < batch
             && (has_run || self.is_active())
         {
-            let begins = self.stalled_since.is_none() && stalls_at <= now;
-            self.stalled_since = self.stalled_since.or(begins.then_some(now));
-            return begins;
+            let is_new_stall = self.stalled_since.is_none() && stalls_at <= now;
+            self.stalled_since = self.stalled_since.or(is_new_stall.then_some(now));
+            return is_new_stall;
         }
         if self.stalled_since.take().is_some() {
             self.recent_until = Fitness::unfit_until(now, election_timeout);
         }
-        // Records that wait for a segment are not in flight yet, and go into the next batch.
+        // Time the next batch if none is in flight, because log records may be waiting for a new segment file.
         let batch = durable + log.in_flight().max(1) as u64;
         self.pending = is_busy.then(|| (batch, Fitness::stalls_at(now, election_timeout)));
         false

@@ -41,7 +41,7 @@ impl GroupTime {
     }
 
     /// During a client pause, returns the data size below which nothing is evicted. Other nodes' writes may still evict.
-    pub(crate) fn data_floor(&self, now: Time) -> Option<u64> {
+    pub(crate) fn eviction_floor(&self, now: Time) -> Option<u64> {
         (now < self.client_pause.until).then_some(self.client_pause.data_bytes)
     }
 

@@ -5,7 +5,7 @@ use sunstar_commands::Id;
 use sunstar_placement::{NodeInfo, ShardMap};
 
 use super::*;
-use crate::connection::pending::Shape;
+use crate::connection::pending::ReplyShape;
 
 /// Returns a view with three groups. The keys `a` and `d` share a group, and `b` is in another.
 fn three_group_view() -> View {
@@ -20,7 +20,7 @@ fn new_write(key: &str, index: u64) -> Pending {
         connection: ConnectionId(1),
         index,
         no_reply: false,
-        shape: Shape::Raw,
+        shape: ReplyShape::Raw,
         command: Id::SET.command(),
         access: AccessMode::Write.on_slot(Slot::of_key(key.as_bytes())),
         database: 0,
@@ -31,9 +31,9 @@ fn new_write(key: &str, index: u64) -> Pending {
 
 fn queue_of_writes<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
     let mut queue = Queue::default();
-    for (key, place) in keys.into_iter().zip(0..) {
+    for (key, position) in keys.into_iter().zip(0..) {
         let (slot, plain_key) = (Slot::of_key(key.as_bytes()), Some(key.as_bytes()));
-        queue.push(new_write(key, place), true, slot, plain_key, |calls| calls.push(0));
+        queue.push(new_write(key, position), true, slot, plain_key, |calls| calls.push(0));
     }
     queue.check_invariants(true);
     queue
@@ -63,9 +63,9 @@ fn an_outage_fails_only_commands_for_its_group_or_slot() {
     ] {
         let mut queue = queue_of_writes(["a", "b", "d", "a"]);
         queue.record_failure(&new_write("a", 0), &outcome, now);
-        let places: Vec<_> =
+        let positions: Vec<_> =
             queue.end_round(&three_group_view()).iter().map(|it| it.0.pending.index).collect();
-        assert_eq!(places, ended, "{outcome:?} at {now:?}");
+        assert_eq!(positions, ended, "{outcome:?} at {now:?}");
         assert_eq!(queue.len(), 4 - ended.len());
     }
 }

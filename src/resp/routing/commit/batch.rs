@@ -18,7 +18,7 @@ use crate::protocol::{CallResult, ErrorClass, Refusal, Rope, UNANSWERED_WRITE};
 /// The most bytes that the calls of one batch may have together.
 const CALL_BYTES_MAX: usize = 512 << 10;
 
-/// The largest weight of a batch: one for each key. A script weighs more, because a conflict runs all scripts again.
+/// A batch's maximum weight. Each key weighs 1; a script weighs more, because a conflict reruns all scripts.
 const BATCH_WEIGHT_MAX: usize = 1_024;
 const SCRIPT_WEIGHT: usize = 4;
 
@@ -44,7 +44,7 @@ pub(crate) struct BatchMember {
     pub(super) groups: Option<Vec<GroupId>>,
     /// Other work of this core has needed one of the member's keys at the same time.
     pub(super) is_contested: bool,
-    /// The most transactions in the batch that this one joins; low after a failed batch if later commands wait for it.
+    /// The size limit of any batch that this transaction joins; lowered after a failed batch if later commands wait for it.
     pub(super) members_max: usize,
 }
 
@@ -95,7 +95,7 @@ pub(crate) type SharedBatch = Rc<RefCell<Batch>>;
 pub(crate) enum JoinPolicy {
     /// Any transaction may join, because the batch's commit has not started.
     Open,
-    /// Only work that needs no other primary slot or method may join, because the batch has chosen both.
+    /// Only transactions that fit the batch's primary slot and commit method may join, because both are fixed by now.
     CompatibleOnly,
     #[default]
     Closed,
@@ -126,7 +126,7 @@ impl Batch {
         is_open
             && !(member.is_contested
                 && self.pool_state.as_ref().is_some_and(|it| it.common_groups != it.groups))
-            && !(method.may_rehearse() && (self.has_watch_or_once || member.work.is_guarded))
+            && !(method.may_rehearse() && (self.has_watch_or_once || member.work.has_watch_or_once))
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALL_BYTES_MAX
             && self.weight + member.weight() <= BATCH_WEIGHT_MAX
@@ -141,7 +141,7 @@ impl Batch {
         self.weight += member.weight();
         self.primary_slot = self.primary_slot.or(member.work.primary_slot);
         self.commit_method = self.commit_method.max(member.work.method);
-        self.has_watch_or_once |= member.work.is_guarded;
+        self.has_watch_or_once |= member.work.has_watch_or_once;
         self.members.push(member);
         self.has_new_members = true;
     }
@@ -156,8 +156,8 @@ impl Batch {
 
     pub(crate) fn commit_clients(&self) -> CommitClients {
         match &self.pool_state {
-            Some(party) if party.has_unrelated_txns => {
-                CommitClients::Unrelated(party.common_groups.clone())
+            Some(pool) if pool.has_unrelated_txns => {
+                CommitClients::Unrelated(pool.common_groups.clone())
             }
             _ if self.is_shared() => CommitClients::Batch,
             _ => CommitClients::OneClient,
@@ -166,7 +166,7 @@ impl Batch {
 
     /// Whether the batch is overdue, possibly because of a group or lock that some of its transactions do not need.
     pub(crate) fn delays_unrelated(&self, has_met_lock: bool) -> bool {
-        self.pool_state.as_ref().is_some_and(|party| party.is_overdue && party.has_unrelated_txns)
+        self.pool_state.as_ref().is_some_and(|pool| pool.is_overdue && pool.has_unrelated_txns)
 // A batch with contended keys is not split, because its members would then conflict with each other.
 && !self.is_contested()
             && (has_met_lock

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_kv::KeyCopyCache;
 
-use super::runaways::ScriptKiller;
+use super::script_killer::ScriptKiller;
 use crate::node::{Settings, View};
 use crate::protocol::MemoryCharge;
 use crate::stats::CrossGroupTotals;
@@ -101,8 +101,8 @@ impl Coordination {
     pub(crate) fn most_contested_slot(&self, slots: &[Slot]) -> Slot {
         let conflicts = self.conflicts_by_slot.borrow();
         let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));
-        let most = counts.clone().map(|(_, count)| count).max().unwrap_or(0);
-        let contested = counts.filter(|&(_, count)| count > most / 4).map(|(slot, _)| slot);
+        let max = counts.clone().map(|(_, count)| count).max().unwrap_or(0);
+        let contested = counts.filter(|&(_, count)| count > max / 4).map(|(slot, _)| slot);
         contested.min().or(slots.first().copied()).unwrap_or_default()
     }
 

@@ -4,13 +4,13 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
-use sunstar_kv::{Rehearsal, RehearsalConfig, ResumeContext};
+use sunstar_kv::{ResumeContext, TrialRun, TrialRunConfig};
 use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
 use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::Coordination;
-use super::legacy::SizeProbes;
+use super::size_probes::SizeProbes;
 use crate::plan::{Step, Steps};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{
@@ -20,11 +20,11 @@ use crate::protocol::{
 
 /// A transaction across groups, from its first attempt until its last lock is released.
 #[derive(Debug)]
-pub(crate) struct Commit {
+pub(crate) struct CommitDriver {
     coordination: Rc<Coordination>,
     coordinator: Coordinator<Rope, Failure>,
     /// The current attempt's trial run at the gateway, with the charge for its memory.
-    trial_run: Option<(Rehearsal, MemoryCharge)>,
+    trial_run: Option<(TrialRun, MemoryCharge)>,
     /// The reads that check writes against cluster version 4's commit limits; set once slot ranges are prepared.
     size_probes: Option<SizeProbes>,
     /// The total size of the responses that prepared slots have returned so far.
@@ -56,14 +56,14 @@ pub(crate) enum CommitClients {
 }
 
 /// The gateway services that the transaction coordinator uses while it handles one event.
-struct GatewayHost<'a, 'b> {
+struct CoordinatorEnv<'a, 'b> {
     shared: &'a Coordination,
     preferred_groups: &'a [GroupId],
     steps: &'a mut Steps<'b>,
-    trial_run: &'a mut Option<(Rehearsal, MemoryCharge)>,
+    trial_run: &'a mut Option<(TrialRun, MemoryCharge)>,
 }
 
-impl Commit {
+impl CommitDriver {
     pub(crate) fn begin(
         coordination: Rc<Coordination>,
         CommitRequest { call, slots, primary_slot, method, clients }: CommitRequest<'_>,
@@ -74,18 +74,18 @@ impl Commit {
             _ => (coordination.next_start_time(steps.now, steps.wall_time), false),
         };
         let is_shared = matches!(clients, CommitClients::Batch | CommitClients::Unrelated(_));
-        let how = Start { since, method, is_woken, is_shared };
+        let start = Start { since, method, is_woken, is_shared };
         let preferred_groups =
             if let CommitClients::Unrelated(common) = clients { common } else { Vec::new() };
         let mut trial_run = None;
         let shared = &coordination;
-        let mut host = GatewayHost {
+        let mut host = CoordinatorEnv {
             shared,
             preferred_groups: &preferred_groups,
             steps,
             trial_run: &mut trial_run,
         };
-        let coordinator = Coordinator::begin(call, (slots, primary_slot), how, &mut host);
+        let coordinator = Coordinator::begin(call, (slots, primary_slot), start, &mut host);
         Self {
             coordination,
             coordinator,
@@ -97,12 +97,12 @@ impl Commit {
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
-    pub(crate) fn take_over(
+    pub(crate) fn from_abandoned(
         coordination: Rc<Coordination>,
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut host = GatewayHost {
+        let mut host = CoordinatorEnv {
             shared: &coordination,
             preferred_groups: &[],
             steps,
@@ -125,7 +125,7 @@ impl Commit {
         // A trial run at the gateway keeps no prepare responses, and charges the budget itself for what it does keep.
         if is_receipt && self.trial_run.is_none() {
             outcome =
-                outcome.and_then(|receipt| steps.account_reply(receipt, &mut self.reply_bytes));
+                outcome.and_then(|receipt| steps.charge_reply(receipt, &mut self.reply_bytes));
         }
         if let Some(probes) = &mut self.size_probes {
             outcome = outcome.and_then(|answer| probes.rewrite_response(slot, answer));
@@ -135,13 +135,13 @@ impl Commit {
             self.size_probes = Some(SizeProbes::default());
         }
         let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
-        let mut host = GatewayHost { shared, preferred_groups, steps, trial_run };
+        let mut host = CoordinatorEnv { shared, preferred_groups, steps, trial_run };
         let result = self.coordinator.take(slot, outcome.map_err(failure_to_cause), &mut host);
         self.trial_run.take_if(|_| !self.coordinator.needs_rehearsal());
         let result = result?;
         let trial_run = self.trial_run.take().filter(|_| result.is_ok());
-        let (runaways, notes) = (&self.coordination.script_killer, &mut steps.script_events);
-        let own = trial_run.and_then(|(it, _)| runaways.take_reply(it, steps.now, notes));
+        let (killer, events) = (&self.coordination.script_killer, &mut steps.script_events);
+        let own = trial_run.and_then(|(it, _)| killer.take_reply(it, steps.now, events));
         Some(own.map_or(result.map_err(cause_to_failure), |own| {
             own.map(Into::into).map_err(Failure::from_error)
         }))
@@ -154,7 +154,7 @@ impl Commit {
     /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn handle_outages(&mut self, steps: &mut Steps<'_>) {
         let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
-        let mut host = GatewayHost { shared, preferred_groups, steps, trial_run };
+        let mut host = CoordinatorEnv { shared, preferred_groups, steps, trial_run };
         self.coordinator.review_outages(&mut host);
     }
 
@@ -171,12 +171,12 @@ impl Commit {
     /// Ends the transaction without an effect, unless its commit was sent. Returns whether it has.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
         let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
-        let mut host = GatewayHost { shared, preferred_groups, steps, trial_run };
+        let mut host = CoordinatorEnv { shared, preferred_groups, steps, trial_run };
         self.coordinator.maybe_abandon(&mut host)
     }
 
     /// Stops a stalled transaction from retrying.
-    pub(crate) fn give_up(&mut self) {
+    pub(crate) fn stop_retrying(&mut self) {
         self.coordinator.give_up();
     }
 
@@ -222,7 +222,7 @@ fn cause_to_failure(cause: Cause<Failure>) -> Failure {
     }
 }
 
-impl Host<Rope> for GatewayHost<'_, '_> {
+impl Host<Rope> for CoordinatorEnv<'_, '_> {
     fn now(&self) -> Time {
         self.steps.now
     }
@@ -236,8 +236,9 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn choose_home(&self, slots: &[Slot]) -> Slot {
-        let is_fit = |slot: &Slot| self.preferred_groups.contains(&self.steps.view.group_of(*slot));
-        let fit: Vec<_> = slots.iter().copied().filter(is_fit).collect();
+        let is_preferred =
+            |slot: &Slot| self.preferred_groups.contains(&self.steps.view.group_of(*slot));
+        let fit: Vec<_> = slots.iter().copied().filter(is_preferred).collect();
         let is_free = fit.is_empty() || is_planted(PlantedBug::PrimaryOfStranger);
         self.shared.most_contested_slot(if is_free { slots } else { &fit })
     }
@@ -260,7 +261,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn draft(&mut self, call: &Rope, keepers: Option<&Keepers>) -> Option<SlotPayloads> {
-        call.with_flat(|call| sunstar_kv::predict_requests(call, keepers))
+        call.with_bytes(|call| sunstar_kv::predict_requests(call, keepers))
     }
 
     fn prepares_groups(&self) -> bool {
@@ -269,7 +270,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
         let &mut Steps { string_max, call_bytes_max, .. } = self.steps;
-        let setting = RehearsalConfig {
+        let setting = TrialRunConfig {
             nonce: it.nonce,
             primary_slot: it.home,
             slot_ranges: ranges.cloned(),
@@ -278,23 +279,23 @@ impl Host<Rope> for GatewayHost<'_, '_> {
             rules: self.shared.trial_rules.get(),
             cache: self.shared.key_copy_cache.clone(),
         };
-        let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
-        *self.trial_run = Some((rehearsal, MemoryCharge::default()));
+        let trial = TrialRun::new(call.with_bytes(<[u8]>::to_vec), setting);
+        *self.trial_run = Some((trial, MemoryCharge::default()));
     }
 
     fn rehearse(&mut self, receipts: SlotPayloads, has_locks: bool) -> Cue {
-        let (rehearsal, charge) = self.trial_run.as_mut().expect("it has begun");
+        let (trial, charge) = self.trial_run.as_mut().expect("it has begun");
         let &mut Steps { now, free_budget: free_bytes, .. } = self.steps;
-        if self.shared.script_killer.maybe_kill(rehearsal, now) {
+        if self.shared.script_killer.maybe_kill(trial, now) {
             return Cue::Done;
         }
-        let cue = rehearsal.resume(receipts, ResumeContext { now, has_locks, free_bytes });
-        *charge = self.shared.empty_memory_charge.new_charge(rehearsal.memory_bytes());
+        let next = trial.resume(receipts, ResumeContext { now, has_locks, free_bytes });
+        *charge = self.shared.empty_memory_charge.new_charge(trial.memory_bytes());
         self.shared.charge_cache();
-        if matches!(cue, Cue::Done) {
+        if matches!(next, Cue::Done) {
             self.shared.update_totals(|it| it.reads += 1);
         }
-        cue
+        next
     }
 
     fn has_rehearsal_failed(&self) -> bool {
@@ -302,8 +303,8 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn receipts_max(&self) -> Option<usize> {
-        // A third of `call_bytes_max` is about 1 MiB. The simulator lowers `call_bytes_max`, so that small replies take the path of
-        // large ones.
+        // A third of `call_bytes_max` is about 1 MiB. The simulator lowers `call_bytes_max`, so that small replies
+        // exercise the code for large ones.
         self.steps.rules.has_rehearsals().then_some(self.steps.call_bytes_max / 3)
     }
 

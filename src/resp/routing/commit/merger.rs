@@ -4,7 +4,7 @@
 //! Those that come meanwhile wait, and then go together as one call, in the order in which they came. The more clients
 //! compete, the more each round carries.
 //!
-//! Transactions that share no key may share a commit too (`strangers`).
+//! Transactions that share no key may share a commit too (`pool`).
 //!
 //! ```text
 //! waiting ── its keys are free ───▶ one commit of all that share keys ──┬─ committed ─▶ each gets its reply
@@ -24,7 +24,7 @@ use sunstar_kv::{KeyLock, LockMode, named_keys};
 use sunstar_txn::coordinator::Method;
 
 use super::batch::{Batch, BatchMember, Resource, SharedBatch};
-use super::strangers::CommitPool;
+use super::pool::CommitPool;
 use crate::connection::Pending;
 use crate::context::Context;
 use crate::plan::Request;
@@ -44,7 +44,7 @@ pub(crate) struct CommitMerger {
     releasing_resources: Map<Resource, usize>,
     pool: CommitPool,
     /// The connections with batches that are suspended for an outage, each with the number of those batches.
-    suspended: Map<ConnectionId, usize>,
+    suspended_clients: Map<ConnectionId, usize>,
     /// The number of batches in flight that may need a trial run at the gateway, excluding suspended ones.
     trial_run_count: usize,
     /// Work has been added since `take_batches` last looked at `unbatched_work`.
@@ -71,17 +71,18 @@ impl CommitMerger {
         let mut keys = Vec::with_capacity(work.slots.len());
         // Treat a script that runs at the gateway as using its whole slots, because scripts on one slot usually share
         // undeclared keys and would conflict. A script that runs in its group just waits for the locks.
-        if !call.with_flat(|call| named_keys(call, &mut keys)) && work.method != Method::Delegated {
+        if !call.with_bytes(|call| named_keys(call, &mut keys)) && work.method != Method::Delegated
+        {
             keys.extend(work.slots.iter().map(|&slot| KeyLock::of_slot(slot, LockMode::Exclusive)));
         }
         let keys = keys.into_iter().map(|key| Resource::Key(key.exclusive()));
         let resources = keys
             .chain(work.is_pipelined.then_some(Resource::Pipeline(pending.connection)))
             .collect();
-        let is_sociable = work.method == Method::Drafted
+        let may_pool = work.method == Method::Drafted
             && work.primary_slot.is_none()
             && !work.slots.iter().any(|&slot| cx.seems_down(slot));
-        let groups = (is_sociable && cx.rules.prepares_groups()).then(|| {
+        let groups = (may_pool && cx.rules.prepares_groups()).then(|| {
             let mut groups: Vec<_> = work.slots.iter().map(|&it| cx.view.group_of(it)).collect();
             groups.sort_unstable();
             groups.dedup();
@@ -104,16 +105,16 @@ impl CommitMerger {
 
     /// Whether a script on one of these slots has just been committed across groups, and still has its locks.
     pub(crate) fn is_releasing(&self, slots: &[Slot]) -> bool {
-        let need = |&slot| Resource::Key(KeyLock::of_slot(slot, LockMode::Exclusive));
+        let resource = |&slot| Resource::Key(KeyLock::of_slot(slot, LockMode::Exclusive));
         !self.releasing_resources.is_empty()
-            && slots.iter().any(|slot| self.releasing_resources.contains_key(&need(slot)))
+            && slots.iter().any(|slot| self.releasing_resources.contains_key(&resource(slot)))
     }
 
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
         self.has_changed
-            || !(self.batch_by_resource.is_empty() && self.suspended.is_empty())
-                && self.events.concerns_batches()
+            || !(self.batch_by_resource.is_empty() && self.suspended_clients.is_empty())
+                && self.events.has_batch_events()
             || !self.releasing_resources.is_empty()
                 && !self.events.released_resources.borrow().is_empty()
     }
@@ -121,19 +122,20 @@ impl CommitMerger {
     /// Frees the keys of a stalled single-transaction batch for other connections, unless the batch has ended.
     pub(crate) fn suspend(&mut self, batch: &mut Batch) {
         let ([member], false) = (&mut batch.members[..], batch.is_suspended) else { return };
-        for need in member.resources.drain(..) {
-            self.batch_by_resource.remove(&need);
+        for resource in member.resources.drain(..) {
+            self.batch_by_resource.remove(&resource);
         }
-        *self.suspended.entry(member.pending.connection).or_default() += 1;
+        *self.suspended_clients.entry(member.pending.connection).or_default() += 1;
         self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
         batch.is_suspended = true;
     }
 
     /// Frees the keys of a decided batch, and returns its members with their outcomes. Its commit messages (`RUN`) are
-    /// sent, and the next batch's prepares follow them on the same channels. Reads do not, so a trial run at the
-    /// gateway waits until they are answered.
+    /// sent, and the next batch's prepares follow them on the same channels. Reads may overtake them, so a trial run at
+    /// the gateway waits until the commits are answered.
     ///
-    /// If the batch has timed out, so would the work that waits behind it. That fails too, if it has waited for half a timeout.
+    /// If the batch has timed out, the transactions queued behind it would too. They fail now if they have waited for
+    /// half a timeout.
     pub(crate) fn finish_batch(
         &mut self,
         cx: &Context,
@@ -141,28 +143,28 @@ impl CommitMerger {
         outcome: CallResult,
     ) -> Vec<(BatchMember, CallResult)> {
         self.pool.record_decision(cx.now, &batch);
-        let aside = batch.is_suspended.then(|| batch.members[0].pending.connection);
-        if let Some(connection) = aside {
-            let count = self.suspended.remove(&connection).expect("it was set aside");
-            self.suspended.extend((count > 1).then_some((connection, count - 1)));
+        let suspended = batch.is_suspended.then(|| batch.members[0].pending.connection);
+        if let Some(connection) = suspended {
+            let count = self.suspended_clients.remove(&connection).expect("it was set aside");
+            self.suspended_clients.extend((count > 1).then_some((connection, count - 1)));
         } else {
             self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
         }
-        for need in batch.resources() {
-            self.batch_by_resource.remove(&need);
-            *self.releasing_resources.entry(need).or_default() += 1;
+        for resource in batch.resources() {
+            self.batch_by_resource.remove(&resource);
+            *self.releasing_resources.entry(resource).or_default() += 1;
         }
-        let mut doomed = Vec::new();
+        let mut timed_out = Vec::new();
         if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED_WRITE) {
             let stuck: Set<_> = batch.resources().collect();
-            let is_doomed = |it: &mut BatchMember| {
-                let is_behind = aside == Some(it.pending.connection)
-                    || it.resources.iter().any(|need| stuck.contains(need));
+            let has_timed_out = |it: &mut BatchMember| {
+                let is_behind = suspended == Some(it.pending.connection)
+                    || it.resources.iter().any(|resource| stuck.contains(resource));
                 cx.now.since(it.queued_at).0 >= cx.settings.command_timeout.0 / 2 && is_behind
             };
-            doomed.extend(
+            timed_out.extend(
                 self.unbatched_work
-                    .extract_if(.., is_doomed)
+                    .extract_if(.., has_timed_out)
                     .map(|it| (it, Err(Refusal::QueueTimeout.into()))),
             );
         }
@@ -172,7 +174,7 @@ impl CommitMerger {
         if matches!(members[0].1, Err(Failure::Refused(Refusal::BatchFailed))) {
             self.requeue_pipelined(&mut members);
         }
-        members.extend(doomed);
+        members.extend(timed_out);
         members
     }
 
@@ -198,21 +200,23 @@ impl CommitMerger {
     pub(crate) fn take_batches(&mut self, now: Time) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.events.has_open_batch.set(false);
-        for need in self.events.released_resources.take() {
-            let count = self.releasing_resources.remove(&need).expect("its batch has ended");
-            self.releasing_resources.extend((count > 1).then_some((need, count - 1)));
+        for resource in self.events.released_resources.take() {
+            let count = self.releasing_resources.remove(&resource).expect("its batch has ended");
+            self.releasing_resources.extend((count > 1).then_some((resource, count - 1)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         self.pool.begin_batching();
         for mut member in std::mem::take(&mut self.unbatched_work) {
-            if !self.suspended.is_empty() && self.suspended.contains_key(&member.pending.connection)
+            if !self.suspended_clients.is_empty()
+                && self.suspended_clients.contains_key(&member.pending.connection)
             {
                 self.unbatched_work.push(member);
                 continue;
             }
             let needs = &member.resources;
             member.is_contested = member.is_contested || self.is_contested(needs, &wanted);
-            let mut shared = needs.iter().filter_map(|need| self.batch_by_resource.get(need));
+            let mut shared =
+                needs.iter().filter_map(|resource| self.batch_by_resource.get(resource));
             let found = shared.next().cloned();
             let fits = |batch: &SharedBatch| {
                 batch.borrow().accepts_member(&member)
@@ -221,14 +225,15 @@ impl CommitMerger {
             let may_rehearse = member.work.method.may_rehearse();
             let is_early = may_rehearse && self.trial_run_count >= TRIAL_RUNS_MAX
                 || member.work.method == Method::Rehearsed
-                    && needs.iter().any(|need| self.releasing_resources.contains_key(need));
+                    && needs.iter().any(|resource| self.releasing_resources.contains_key(resource));
             if found.as_ref().is_none_or(fits)
                 && !is_early
-                && !needs.iter().any(|need| wanted.contains(need))
+                && !needs.iter().any(|resource| wanted.contains(resource))
                 && let Some(batch) = found.or_else(|| self.find_batch(now, &member))
             {
                 batches.extend(batch.borrow().members.is_empty().then(|| batch.clone()));
-                self.batch_by_resource.extend(needs.iter().map(|&need| (need, batch.clone())));
+                self.batch_by_resource
+                    .extend(needs.iter().map(|&resource| (resource, batch.clone())));
                 let mut batch = batch.borrow_mut();
                 self.trial_run_count +=
                     usize::from(may_rehearse && !batch.commit_method.may_rehearse());
@@ -243,7 +248,7 @@ impl CommitMerger {
 
     /// Whether a batch has one of these keys, or older work waits for one.
     fn is_contested(&self, needs: &[Resource], wanted: &Set<Resource>) -> bool {
-        let mut keys = needs.iter().filter(|need| matches!(need, Resource::Key(_)));
+        let mut keys = needs.iter().filter(|resource| matches!(resource, Resource::Key(_)));
         keys.any(|key| self.batch_by_resource.contains_key(key) || wanted.contains(key))
     }
 
@@ -269,7 +274,7 @@ impl CommitMerger {
 }
 
 impl BatchEvents {
-    fn concerns_batches(&self) -> bool {
+    fn has_batch_events(&self) -> bool {
         self.has_open_batch.get()
             || !self.decided_batches.borrow().is_empty()
             || !self.stalled_batches.borrow().is_empty()

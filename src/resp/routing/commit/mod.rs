@@ -3,12 +3,12 @@
 mod batch;
 mod coordination;
 mod driver;
-mod legacy;
 mod merger;
-mod runaways;
-mod strangers;
+mod pool;
+mod script_killer;
+mod size_probes;
 
 pub(super) use batch::{JoinPolicy, Resource, SharedBatch};
 pub(super) use coordination::Coordination;
-pub(super) use driver::{Commit, CommitClients, CommitRequest};
+pub(super) use driver::{CommitClients, CommitDriver, CommitRequest};
 pub(super) use merger::{BatchEvents, CommitMerger};

@@ -13,8 +13,8 @@ use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
 use sunstar_txn::locks::{ACQUIRED_PREFIX, ANY_OWNER, LockOp};
 
-use super::recurring::{may_wake_waiter, recurring_keys};
-use crate::connection::{Pending, Queue, Reason, SequencerCall, Shape};
+use super::wakeup_keys::{may_wake_waiter, reused_keys};
+use crate::connection::{Pending, Queue, Reason, ReplyShape, SequencerCall};
 use crate::context::Context;
 use crate::node::View;
 use crate::plan::AccessMode;
@@ -23,7 +23,7 @@ use crate::planted::{PlantedBug, is_planted};
 /// The approximate limit on the bytes of calls under one lock. All of them must reach the log before the lock expires.
 const LOCKED_BYTES_MAX: usize = 4 << 20;
 
-/// The time left to other groups once one has granted the lock, plus `GRANT_GRACE_FACTOR` times that group's latency.
+/// Once one group has granted the lock, the others get this long, plus `GRANT_GRACE_FACTOR` times its latency.
 const GRANT_GRACE_BASE: Micros = Micros::from_millis(100);
 const GRANT_GRACE_FACTOR: u64 = 4;
 
@@ -40,7 +40,7 @@ pub(super) struct PipelineLock {
     pending_replies: usize,
     /// When the current phase times out, and the lock proceeds with the responses received so far.
     deadline: Time,
-    /// The pipelines that share the lock, each with the index in `groups` for each of its commands.
+    /// The connections that share the lock, each with one index into `groups` per command.
     pub(super) members: Vec<(ConnectionId, Vec<usize>)>,
     keys: usize,
     call_bytes: usize,
@@ -93,7 +93,7 @@ impl PipelineLock {
     }
 
     /// Adds the next `count` commands of a pipeline if they fit the lock's limits, and returns whether they do.
-    pub(super) fn maybe_add(
+    pub(super) fn try_add_commands(
         &mut self,
         view: &View,
         connection: ConnectionId,
@@ -135,19 +135,19 @@ impl PipelineLock {
             // A queued lock sends requests twice, and its keys need deduplicating only the first time.
             if self.phase == Phase::Queued || self.ticket.is_none() {
                 part.wakeup_keys =
-                    recurring_keys(&mut part.keys, std::mem::take(&mut part.wakeup_keys));
+                    reused_keys(&mut part.keys, std::mem::take(&mut part.wakeup_keys));
                 KeyLock::normalize(&mut part.keys);
             }
-            let (mut keys, mut filled) = (Vec::new(), Vec::new());
+            let (mut keys, mut wakeups) = (Vec::new(), Vec::new());
             KeyLock::write_list(&part.keys, &mut keys);
-            KeyLock::write_list(&part.wakeup_keys, &mut filled);
+            KeyLock::write_list(&part.wakeup_keys, &mut wakeups);
             let (call, shape) = match self.phase {
                 Phase::Queued => (
                     LockOp::QueueForLock.encode(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
                     SequencerCall::JoinLockQueue(self.nonce),
                 ),
                 _ => (
-                    LockOp::Lock.encode(&[&self.nonce.to_le_bytes(), &ticket, &keys, &filled]),
+                    LockOp::Lock.encode(&[&self.nonce.to_le_bytes(), &ticket, &keys, &wakeups]),
                     SequencerCall::Lock(self.nonce, at),
                 ),
             };
@@ -155,8 +155,8 @@ impl PipelineLock {
             let sent = cx
                 .submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
             let pending = Pending {
-                shape: Shape::ToSequencer(shape),
-                ..cx.detached_pending(AccessMode::Write.on_slot(slot))
+                shape: ReplyShape::ToSequencer(shape),
+                ..cx.clientless_call(AccessMode::Write.on_slot(slot))
             };
             cx.put_in_flight(sent.expect("its keys are few"), pending);
         }
@@ -220,7 +220,7 @@ impl PipelineLock {
     }
 
     /// Truncates `parts` (one per command) at the first command whose lock was refused; counts those kept as in flight.
-    pub(super) fn admit(
+    pub(super) fn admit_granted(
         &mut self,
         cx: &Context,
         queue: &Queue,

@@ -8,10 +8,10 @@
 //!
 //! Commands that did not run are retried in the same way. The pipelines of one core share a lock.
 
+mod closed_loop;
 mod lock;
 mod pipeline;
-mod recurring;
-mod regulars;
 mod sequencer;
+mod wakeup_keys;
 
 pub(super) use sequencer::Sequencer;

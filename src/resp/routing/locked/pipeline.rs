@@ -7,7 +7,7 @@ use sunstar_client::core::Tail;
 use sunstar_client::{self as client, Applied};
 use sunstar_txn::{Answer, Step as Kind};
 
-use crate::connection::{Pending, Queue, QueuedCommand, SequencerCall, Shape, WINDOW_MIN};
+use crate::connection::{Pending, Queue, QueuedCommand, ReplyShape, SequencerCall, WINDOW_MIN};
 use crate::context::Context;
 use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
@@ -20,10 +20,10 @@ pub(super) type Results = Vec<(Pending, CallResult)>;
 
 /// How a pipeline's next commands are sent, and how many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Strategy {
+pub(super) enum SendStrategy {
     /// Send this many commands without a lock, because they share one slot and are all reads or all writes.
     OneSlot(usize),
-    /// Send this many reads without a lock, and accept their replies as far as their keys have not changed recently.
+    /// Send this many reads without a lock. Replies are accepted up to the first read whose keys changed recently.
     OptimisticReads(usize),
     /// The commands' keys are locked first.
     Locked(usize),
@@ -38,7 +38,7 @@ pub(super) struct Pipeline {
     has_progressed: bool,
     /// The number of consecutive lock requests that were granted for only a few of the pipeline's commands.
     lock_refusals: u8,
-    /// The number of single-slot sequences to send without locks, after even a queued lock was refused.
+    /// How many runs of same-slot commands to send without locks, after locking failed even through the lock queues.
     unlocked_sequences: usize,
     /// A group does not support optimistic reads yet, because it adopts a cluster version slightly after the gateway.
     has_outdated_group: bool,
@@ -50,13 +50,13 @@ pub(super) struct Pipeline {
     reads_sent: usize,
     reads_accepted: usize,
     /// The optimistic reads that may still be accepted.
-    pending_reads: VecDeque<FastRead>,
+    pending_reads: VecDeque<OptimisticRead>,
 }
 
 /// A lock-free read, whose reply also says in which log entry its keys last changed.
 #[derive(Debug)]
-struct FastRead {
-    /// An entry of the read's group that was committed before any of the round's reads was sent.
+struct OptimisticRead {
+    /// The read's group, and a log index that it had committed before any read of this round was sent.
     baseline_entry: (GroupId, Index),
     /// The keyspace hits and misses that the read has reported, packed into one number.
     hits_and_misses: i64,
@@ -76,7 +76,7 @@ impl Pipeline {
     }
 
     /// Chooses how the next round is sent. The queue must have a command, and none may be in flight.
-    pub(super) fn choose_strategy(&mut self, cx: &Context, queue: &mut Queue) -> Strategy {
+    pub(super) fn choose_strategy(&mut self, cx: &Context, queue: &mut Queue) -> SendStrategy {
         let window = commands_before_outage(cx, queue.send_window());
         let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.is_read() == b.is_read());
         let first = runs.next().map_or(0, <[_]>::len);
@@ -85,23 +85,23 @@ impl Pipeline {
         let is_worth_round =
             reads == window.len() || reads >= WINDOW_MIN || self.unlocked_sequences > 0;
         if self.has_outdated_group {
-            Strategy::OneSlot(first)
+            SendStrategy::OneSlot(first)
         } else if reads > first && is_worth_round {
-            Strategy::OptimisticReads(reads)
+            SendStrategy::OptimisticReads(reads)
         } else if self.unlocked_sequences == 0
             && cx.rules.has_locked_batches()
             && runs.nth(SERIAL_SEQUENCES_MAX - 1).is_some()
         {
-            Strategy::Locked(window.len())
+            SendStrategy::Locked(window.len())
         } else {
             self.unlocked_sequences = self.unlocked_sequences.saturating_sub(1);
-            Strategy::OneSlot(first)
+            SendStrategy::OneSlot(first)
         }
     }
 
-    pub(super) fn send_plain(&mut self, cx: &mut Context, queue: &mut Queue, count: usize) {
+    pub(super) fn send_unlocked(&mut self, cx: &mut Context, queue: &mut Queue, count: usize) {
         cx.calls.client.share_stream(true);
-        self.send_first(cx, queue, &[], count, QueuedCommand::is_read);
+        self.send_commands(cx, queue, &[], count, QueuedCommand::is_read);
         cx.calls.client.share_stream(false);
     }
 
@@ -120,13 +120,13 @@ impl Pipeline {
         for (at, command) in queue.iter().take(count).enumerate() {
             let group = cx.view.group_of(command.slot);
             let baseline_entry = (group, known(group));
-            let read = FastRead { baseline_entry, hits_and_misses: 0, reply: None };
+            let read = OptimisticRead { baseline_entry, hits_and_misses: 0, reply: None };
             self.pending_reads.push_back(read);
             send(cx, SequencerCall::ReadWithAge(at), command, &head, queue.call_of(command), true);
         }
     }
 
-    /// Sends the commands whose locks were granted: one per entry of `parts`, out of `asked`. A read of a slot that
+    /// Sends the commands whose locks were granted: one per entry of `parts`, out of `requested`. A read of a slot that
     /// `is_written` under the same lock goes through the log, to stay ordered with those writes.
     pub(super) fn send_locked(
         &mut self,
@@ -134,28 +134,28 @@ impl Pipeline {
         queue: &mut Queue,
         nonce: u64,
         parts: Vec<usize>,
-        asked: usize,
+        requested: usize,
         is_written: impl Fn(Slot) -> bool,
     ) {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
-        queue.record_attempts(asked, asked - count);
-        let is_refused = count < asked && count <= SERIAL_SEQUENCES_MAX;
+        queue.record_attempts(requested, requested - count);
+        let is_refused = count < requested && count <= SERIAL_SEQUENCES_MAX;
         self.unlocked_sequences =
             if is_refused && self.is_starved() { SERIAL_SEQUENCES_MAX + 1 } else { 0 };
         self.lock_refusals =
             if is_refused && !self.is_starved() { self.lock_refusals + 1 } else { 0 };
         self.lock = Some((nonce, parts));
-        self.send_first(cx, queue, &head, count, |it| it.is_read() && !is_written(it.slot));
+        self.send_commands(cx, queue, &head, count, |it| it.is_read() && !is_written(it.slot));
     }
 
-    /// Sends the first `count` commands with the prefix `head`. Those for which `stays_out` holds bypass the log as reads.
-    fn send_first(
+    /// Sends the first `count` commands, prefixed with `head`. Those that `skips_log` selects are sent as plain reads.
+    fn send_commands(
         &mut self,
         cx: &mut Context,
         queue: &mut Queue,
         head: &[u8],
         count: usize,
-        stays_out: impl Fn(&QueuedCommand) -> bool,
+        skips_log: impl Fn(&QueuedCommand) -> bool,
     ) {
         queue.begin_round(cx.now);
         self.in_flight = count;
@@ -163,17 +163,17 @@ impl Pipeline {
         for at in 0..count {
             let command = queue.pop().expect("the round was chosen from the queue");
             let call = queue.call_of(&command);
-            send(cx, SequencerCall::Command(at), &command, head, call, stays_out(&command));
+            send(cx, SequencerCall::Command(at), &command, head, call, skips_log(&command));
             self.sent_commands.push(command.pending);
         }
     }
 
     /// Records where an optimistic read was applied. If an unexpected group answered, its baseline index is invalid.
     pub(super) fn record_applied(&mut self, at: usize, applied: &Applied<'_>) {
-        let Some(age) = self.pending_reads.get_mut(at - self.reads_accepted) else { return };
-        age.hits_and_misses = applied.number;
-        if age.baseline_entry.0 != applied.place.group {
-            age.baseline_entry.1 = Index::ZERO;
+        let Some(read) = self.pending_reads.get_mut(at - self.reads_accepted) else { return };
+        read.hits_and_misses = applied.number;
+        if read.baseline_entry.0 != applied.place.group {
+            read.baseline_entry.1 = Index::ZERO;
         }
     }
 
@@ -188,10 +188,10 @@ impl Pipeline {
         reply: CallResult,
         replies: &mut Results,
     ) -> i64 {
-        let Some(age) = self.pending_reads.get_mut(at - self.reads_accepted) else { return 0 };
-        age.reply = Some(reply);
+        let Some(entry) = self.pending_reads.get_mut(at - self.reads_accepted) else { return 0 };
+        entry.reply = Some(reply);
         let mut all_lookups = 0;
-        while let Some(FastRead { baseline_entry, hits_and_misses, reply: Some(reply) }) =
+        while let Some(OptimisticRead { baseline_entry, hits_and_misses, reply: Some(reply) }) =
             self.pending_reads.pop_front_if(|it| it.reply.is_some())
         {
             if reply.as_ref().is_err_and(Failure::is_unknown_call) {
@@ -235,7 +235,7 @@ impl Pipeline {
 /// Submits a queued command's `call`, prefixed with `head`.
 fn send(
     cx: &mut Context,
-    what: SequencerCall,
+    kind: SequencerCall,
     command: &QueuedCommand,
     head: &[u8],
     call: &[u8],
@@ -251,9 +251,10 @@ fn send(
         let begun = client::Command::CallSlot { slot, call: head, reads };
         cx.submit_with_tail(begun, Some(&Tail::new(call.len(), &write)), Some(slot))
     };
-    let way =
+    let mode =
         if command.is_read() && !reads { AccessMode::LoggedRead } else { pending.access.mode };
-    let pending = Pending { shape: Shape::ToSequencer(what), access: way.on_slot(slot), ..pending };
+    let pending =
+        Pending { shape: ReplyShape::ToSequencer(kind), access: mode.on_slot(slot), ..pending };
     cx.put_in_flight(ticket.expect("a locked batch has only short calls"), pending);
 }
 

@@ -6,24 +6,24 @@ use sunstar_base::{ConnectionId, GroupId, Index, SlotSet, Time};
 use sunstar_client::{Outcome, Rejection};
 use sunstar_txn::locks::lock_queue_ticket;
 
+use super::closed_loop::ClosedLoopClients;
 use super::lock::PipelineLock;
-use super::pipeline::{Pipeline, Results, Strategy};
-use super::regulars::ClosedLoopClients;
+use super::pipeline::{Pipeline, Results, SendStrategy};
 use crate::connection::{Connections, Pending, Queue, SequencerCall, is_outage};
 use crate::context::Context;
 use crate::plan::{AccessMode, Routing};
 use crate::protocol::{CallResult, Failure};
 use crate::routing::commit::Coordination;
 
-/// The queued commands per group at which a lock is requested at once, so that groups and gateway work in parallel.
-const FULL_LOCK_COMMANDS: usize = 256;
+/// With this many queued commands per group, a lock is requested at once, so that groups and gateway work in parallel.
+const LOCK_BATCH_TARGET: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
     pipelines: BTreeMap<ConnectionId, Pipeline>,
     /// The connections that have nothing in flight, and whose next round is yet to be chosen.
     idle: Vec<ConnectionId>,
-    /// The connections that wait for a lock, oldest first, each with the number of commands that it is to cover.
+    /// The connections that wait for a pipeline lock, oldest first, each with its number of commands to lock.
     lock_waiters: Vec<(ConnectionId, usize)>,
     /// The locks that are not released yet, by nonce.
     locks: BTreeMap<u64, PipelineLock>,
@@ -33,7 +33,7 @@ pub(crate) struct Sequencer {
     replies: Results,
     closed_loop_clients: ClosedLoopClients,
     last_lock_group_count: usize,
-    is_due: bool,
+    has_work: bool,
     deadline: Option<Time>,
 }
 
@@ -42,18 +42,18 @@ impl Sequencer {
         let earlier = self.pipelines.insert(connection, Pipeline::default());
         assert!(earlier.is_none(), "{connection:?} has begun a burst before the last one ended");
         self.idle.push(connection);
-        self.is_due = true;
+        self.has_work = true;
     }
 
-    /// Records that a client for which the next lock was waiting has sent input.
+    /// Records input from a client for which the next pipeline lock was being delayed.
     pub(crate) fn on_client_input(&mut self, connection: ConnectionId) {
         self.closed_loop_clients.remove(connection);
-        self.is_due = true;
+        self.has_work = true;
     }
 
     #[inline]
-    pub(crate) const fn is_due(&self) -> bool {
-        self.is_due
+    pub(crate) const fn has_work(&self) -> bool {
+        self.has_work
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -65,7 +65,7 @@ impl Sequencer {
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
-        self.is_due |= self.deadline.is_some_and(|at| at <= now);
+        self.has_work |= self.deadline.is_some_and(|at| at <= now);
     }
 
     /// Handles the outcome of a call that the sequencer has sent. Returns the command to answer with it, if any.
@@ -84,7 +84,7 @@ impl Sequencer {
             SequencerCall::Command(at) | SequencerCall::ReadWithAge(at) => at,
             SequencerCall::JoinLockQueue(nonce) | SequencerCall::Lock(nonce, _) => {
                 self.locks.get_mut(&nonce)?.handle_outcome(call, outcome, now);
-                self.is_due = true;
+                self.has_work = true;
                 return None;
             }
         };
@@ -99,14 +99,14 @@ impl Sequencer {
         if let Some((nonce, part)) = locked
             && let Some(lock) = self.locks.get_mut(&nonce)
         {
-            self.is_due |= lock.end_command(part);
+            self.has_work |= lock.end_command(part);
         }
         let is_last = pipeline.in_flight == 1;
         self.end_command(connections, sent.connection);
         if is_last && let Some(state) = connections.get_mut(sent.connection) {
             let has_ended = !self.pipelines.contains_key(&state.id);
-            let back_by = has_ended.then(|| state.batch.pacing.record_batch_end(now, sent.start));
-            self.is_due |= self.closed_loop_clients.end_round(state, back_by);
+            let deadline = has_ended.then(|| state.batch.pacing.record_batch_end(now, sent.start));
+            self.has_work |= self.closed_loop_clients.end_round(state, deadline);
         }
         let failure = match outcome {
             Outcome::Applied(_) => None,
@@ -118,7 +118,7 @@ impl Sequencer {
         if let Some(rejection) = failure.filter(|_| sent.access.mode == AccessMode::LoggedRead) {
             let rejection = if is_outage(rejection) { rejection } else { Rejection::Overloaded };
             self.replies.push((own, Err(Failure::Rejected(rejection))));
-            self.is_due = true;
+            self.has_work = true;
             return None;
         }
         Some(own)
@@ -138,7 +138,7 @@ impl Sequencer {
         let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
         let lookups =
             pipeline.on_read(connections.queue_of(connection), at, reply, &mut self.replies);
-        self.is_due |= !self.replies.is_empty();
+        self.has_work |= !self.replies.is_empty();
         self.end_command(connections, connection);
         lookups
     }
@@ -154,7 +154,7 @@ impl Sequencer {
             self.pipelines.remove(&connection);
         } else {
             self.idle.push(connection);
-            self.is_due = true;
+            self.has_work = true;
         }
     }
 
@@ -184,7 +184,7 @@ impl Sequencer {
             .chain(frees)
             .chain(self.closed_loop_clients.deadline())
             .min();
-        self.is_due = false;
+        self.has_work = false;
         std::mem::take(&mut self.replies)
     }
 
@@ -198,11 +198,11 @@ impl Sequencer {
             }
             let seen = |group| self.last_log_indexes.get(&group).copied().unwrap_or_default();
             match pipeline.choose_strategy(cx, queue) {
-                Strategy::OneSlot(count) => pipeline.send_plain(cx, queue, count),
-                Strategy::OptimisticReads(count) => {
+                SendStrategy::OneSlot(count) => pipeline.send_unlocked(cx, queue, count),
+                SendStrategy::OptimisticReads(count) => {
                     pipeline.send_optimistic(cx, queue, count, seen);
                 }
-                Strategy::Locked(count) => self.lock_waiters.push((connection, count)),
+                SendStrategy::Locked(count) => self.lock_waiters.push((connection, count)),
             }
         });
     }
@@ -210,13 +210,13 @@ impl Sequencer {
     /// Requests one lock for the waiting pipelines, unless a lock of the same kind is pending. `is_queued` selects the
     /// starved pipelines.
     fn maybe_lock(&mut self, cx: &mut Context, shared: &Coordination, is_queued: bool) {
-        let goes_first = |it: &PipelineLock| {
+        let blocks_next = |it: &PipelineLock| {
             it.ticket.is_some() == is_queued && it.blocks_next_until().is_some_and(|at| cx.now < at)
         };
-        let is_meant =
+        let is_selected =
             |connection: ConnectionId| self.pipelines[&connection].is_starved() == is_queued;
-        if self.locks.values().any(goes_first)
-            || !self.lock_waiters.iter().any(|it| is_meant(it.0))
+        if self.locks.values().any(blocks_next)
+            || !self.lock_waiters.iter().any(|it| is_selected(it.0))
             || !is_queued && self.awaits_clients(cx)
         {
             return;
@@ -226,7 +226,8 @@ impl Sequencer {
             .then(|| lock_queue_ticket(shared.next_start_time(cx.now, cx.wall_time()).0, nonce));
         let mut lock = PipelineLock::new(nonce, ticket);
         self.lock_waiters.retain(|&(it, count)| {
-            !(is_meant(it) && lock.maybe_add(&cx.view, it, cx.connections.queue_of(it), count))
+            !(is_selected(it)
+                && lock.try_add_commands(&cx.view, it, cx.connections.queue_of(it), count))
         });
         lock.send_requests(cx);
         self.locks.insert(nonce, lock);
@@ -234,12 +235,12 @@ impl Sequencer {
 
     /// Whether the next lock is delayed for clients of the previous lock that are expected to send more commands at once.
     fn awaits_clients(&self, cx: &Context) -> bool {
-        let is_regular =
+        let is_closed_loop =
             |id| cx.connections.get(id).is_some_and(|it| it.batch.pacing.is_closed_loop());
         !self.closed_loop_clients.is_empty()
             && self.lock_waiters.iter().map(|it| it.1).sum::<usize>()
-                < FULL_LOCK_COMMANDS * self.last_lock_group_count
-            && self.lock_waiters.iter().all(|it| is_regular(it.0))
+                < LOCK_BATCH_TARGET * self.last_lock_group_count
+            && self.lock_waiters.iter().all(|it| is_closed_loop(it.0))
     }
 
     /// Sends the commands under a granted lock. All groups get them in the same order, one pipeline after another.
@@ -260,7 +261,7 @@ impl Sequencer {
             with_queue(cx, connection, |cx, queue| {
                 let (pipeline, count) =
                     (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
-                lock.admit(cx, queue, &mut parts, is_written);
+                lock.admit_granted(cx, queue, &mut parts, is_written);
                 shared.update_totals(|it| it.conflicts += u64::from(parts.len() < count));
                 self.idle.extend(parts.is_empty().then_some(connection));
                 pipeline.send_locked(cx, queue, nonce, parts, count, is_written);
@@ -284,8 +285,8 @@ impl Sequencer {
             assert!(!is_left || self.pipelines.contains_key(&state.id), "{:?} is left", state.id);
         }
         for (&id, pipeline) in &self.pipelines {
-            let company = connections.get(id).map(|state| state.batch.routing());
-            assert_eq!(company, Some(Routing::Locked), "the burst of {id:?}");
+            let routing = connections.get(id).map(|state| state.batch.routing());
+            assert_eq!(routing, Some(Routing::Locked), "the burst of {id:?}");
             let members = self.locks.values().flat_map(|lock| &lock.members).map(|it| it.0);
             let all = self.idle.iter().copied().chain(self.lock_waiters.iter().map(|it| it.0));
             let places = all.chain(members).filter(|&it| it == id).count();

@@ -108,7 +108,7 @@ impl<'a> BlockingCommand<'a> {
     /// Builds a transaction that reads the last entry of each stream given as `$`. The reads are atomic, or a client
     /// could see only half of another transaction. If other streams have IDs, the command itself runs last, so that it
     /// does not block if those have entries.
-    pub(super) fn last_entries_read(&self) -> Option<Work> {
+    pub(super) fn last_entries_query(&self) -> Option<Work> {
         let (mut calls, mut work) =
             (Vec::new(), Work { traits: Traits::TRANSACTION, ..Work::default() });
         for (key, _) in self
@@ -132,9 +132,9 @@ impl<'a> BlockingCommand<'a> {
         (!calls.is_empty()).then(|| Work { calls: calls.into(), ..work })
     }
 
-    /// Parses the reply to [`Self::last_entries_read`]: the IDs, and the command's own reply if it found entries. A wrong
+    /// Parses the reply to [`Self::last_entries_query`]: the IDs, and the command's own reply if it found entries. A wrong
     /// type is left to a later attempt, which may have another error to report first.
-    pub(super) fn read_last_entries<'r>(
+    pub(super) fn parse_last_entries<'r>(
         &self,
         reply: &'r [u8],
     ) -> Option<(StreamIds, Option<&'r [u8]>)> {
@@ -149,19 +149,19 @@ impl<'a> BlockingCommand<'a> {
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 
-    /// For a pop or a move: one read that shows whether any of its sources may have an element.
+    /// Builds one read that checks whether any source key of a blocking pop or move may have an element.
     pub(super) fn source_keys_probe(&self) -> Option<Work> {
-        // A pop that has blocked skips a key of another type, but a move would fail, so a move checks the type.
+        // A blocked pop skips a key of the wrong type, but a move would fail on it, so use `TYPE` for a move.
         let name: &[u8] = if self.is_move() { b"TYPE" } else { b"EXISTS" };
         (!self.reads_streams()).then(|| {
             let call = self.scope.around(&call_of([name].iter().chain(self.source_keys())));
             let slots = self.source_keys().iter().map(|key| Slot::of_key(key)).collect();
-            Work::single(call.into(), slots, Traits::READS)
+            Work::from_call(call.into(), slots, Traits::READS)
         })
     }
 
-    /// Whether the reply to [`Self::source_keys_probe`] justifies a final attempt.
-    pub(super) fn has_source(&self, reply: &[u8]) -> bool {
+    /// Whether the reply to [`Self::source_keys_probe`] shows a source key, so that the command is worth a last attempt.
+    pub(super) fn source_exists(&self, reply: &[u8]) -> bool {
         if self.is_move() { reply == b"+list\r\n" } else { reply != b":0\r\n" }
     }
 
@@ -178,10 +178,10 @@ impl<'a> BlockingCommand<'a> {
                 .map(|&key| self.scope.around(&call_of([b"EXISTS", key])))
                 .collect();
         }
-        let look = |(&key, id): (&&[u8], &[u8])| {
+        let probe = |(&key, id): (&&[u8], &[u8])| {
             self.encode_call([&self.options()[..], &[b"COUNT", b"1", b"STREAMS", key, id]].concat())
         };
-        self.keys.iter().zip(self.resolved_ids(last_ids)).map(look).collect()
+        self.keys.iter().zip(self.resolved_ids(last_ids)).map(probe).collect()
     }
 
     fn stream_read_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {

@@ -11,10 +11,10 @@
 //! keys in the order named. Under `ONCE` the same commit remembers it. The command stays in its connection's input, and
 //! is re-executed after each event.
 
+mod attempts;
 mod command;
-mod guests;
 mod phases;
-mod tries;
+mod shared_pops;
 mod watchers;
 
 pub(crate) use command::BlockingCommand;

@@ -2,12 +2,13 @@
 
 use sunstar_base::{Micros, Slot, Time};
 
+use super::attempts::current_wait;
 use super::command::BlockingCommand;
-use super::tries::current_wait;
 use super::watchers::{self, Wakeup};
 use crate::blocking::new_wait_id;
 use crate::connection::{
-    Cancel, Connection, MultiWait, OUTAGE_WAIT_MAX, SHORT_COMMAND_MAX, TIMEOUT_REPLY, WaitPhase,
+    CancelReason, Connection, CrossGroupWait, OUTAGE_WAIT_MAX, SHORT_COMMAND_MAX, TIMEOUT_REPLY,
+    WaitPhase,
 };
 use crate::context::Context;
 use crate::protocol::{BAD_REPLY, NO_MAJORITY, UNANSWERED_WRITE, Verdict, write_encoded};
@@ -33,24 +34,25 @@ impl Router {
         }
         let outcome = state.prefetch.get_or_insert_default().outcome.take();
         let wait = state.blocking.cross_group.get_or_insert_with(|| {
-            Box::new(MultiWait { started_at: cx.now, ..MultiWait::default() })
+            Box::new(CrossGroupWait { started_at: cx.now, ..CrossGroupWait::default() })
         });
-        if let Some(ending) = wait.cancel_reason {
-            return reply_cancelled(state, ending);
+        if let Some(cancel) = wait.cancel_reason {
+            return reply_cancelled(state, cancel);
         }
         match (wait.phase, outcome) {
             (_, Some(Err(error))) if error.is_outage() || error == UNANSWERED_WRITE => {
                 on_outage(cx, state, command)
             }
-            (WaitPhase::ServingQueue(position), Some(Err(_))) => {
+            (WaitPhase::SharedPop(position), Some(Err(_))) => {
                 self.try_keys(cx, state, command, position, false)
             }
             (_, Some(Err(error))) => state.fail(&error.to_string()),
             (WaitPhase::ResolvingIds, Some(Ok(reply))) => {
-                let Some((ids, found)) = command.read_last_entries(&reply) else {
+                let Some((ids, found)) = command.parse_last_entries(&reply) else {
                     return state.fail(&BAD_REPLY.to_string());
                 };
-                // `ONCE` and caching clients cannot use this reply, because only a real attempt is recorded or tracked.
+                // `ONCE` and tracking clients must run the command itself, because this read is neither recorded nor
+                // tracked.
                 if let Some(found) =
                     found.filter(|_| command.once_args.is_none() && state.tracking.is_none())
                 {
@@ -62,18 +64,20 @@ impl Router {
                 wait.last_stream_ids = Some(ids);
                 self.start_watchers(cx, state, command)
             }
-            (WaitPhase::ConfirmingEmpty, Some(Ok(reply))) if !command.has_source(&reply) => {
-                reply_cancelled(state, Cancel::Timeout)
+            (WaitPhase::ConfirmingEmpty, Some(Ok(reply))) if !command.source_exists(&reply) => {
+                reply_cancelled(state, CancelReason::Timeout)
             }
             (WaitPhase::ConfirmingEmpty, Some(Ok(_))) => self.final_attempt(cx, state, command),
             // Time out after an empty final pop. Otherwise a source key of another type would trigger retries forever.
             (WaitPhase::FinalAttempt, None) if command.is_pop() && command.once_args.is_none() => {
-                reply_cancelled(state, Cancel::Timeout)
+                reply_cancelled(state, CancelReason::Timeout)
             }
-            (WaitPhase::ReadKeys, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
+            (WaitPhase::CheckingKeys, Some(Ok(found)))
+                if let Ok(position) = found[..].try_into() =>
+            {
                 self.try_keys(cx, state, command, u32::from_le_bytes(position) as usize, false)
             }
-            (WaitPhase::ReadKeys | WaitPhase::Executing { has_all_keys: true }, _) => {
+            (WaitPhase::CheckingKeys | WaitPhase::Executing { has_all_keys: true }, _) => {
                 self.start_watchers(cx, state, command)
             }
             _ if wait.has_waited && cx.rules.has_watchers() => {
@@ -138,7 +142,7 @@ impl Router {
         wait.deadline = Time(cx.now.0.saturating_add(left.unwrap_or_default().0));
         watchers::create_watchers(cx, wait, command);
         if wait.last_stream_ids.is_none()
-            && let Some(work) = command.last_entries_read()
+            && let Some(work) = command.last_entries_query()
         {
             // Register the watchers before reading the last stream IDs, so that no entry added later is missed.
             watchers::renew_watchers(cx, connection, wait);
@@ -153,8 +157,7 @@ impl Router {
                 self.join_key_queue(cx, state, command, position)
             }
             (Wakeup::Failed(error), _) => state.fail(&error.to_string()),
-            // A final attempt produces the reply, because only attempts are recorded by `ONCE` or tracked for a caching
-            // client.
+            // Run the command once more for its reply, because `ONCE` and client tracking record only real executions.
             (_, None) if command.once_args.is_some() || is_tracked => {
                 self.final_attempt(cx, state, command)
             }
@@ -174,7 +177,7 @@ impl Router {
                 watchers::cancel_all(cx, wait);
                 self.run_attempt(cx, state, WaitPhase::ConfirmingEmpty, work)
             }
-            (_, None) => reply_cancelled(state, Cancel::Timeout),
+            (_, None) => reply_cancelled(state, CancelReason::Timeout),
             _ => back_off(cx, state),
         }
     }
@@ -196,8 +199,8 @@ fn back_off(cx: &mut Context, state: &mut Connection) -> Verdict {
     cx.postpone_briefly(state)
 }
 
-fn reply_cancelled(state: &mut Connection, ending: Cancel) -> Verdict {
-    match ending.error() {
+fn reply_cancelled(state: &mut Connection, cancel: CancelReason) -> Verdict {
+    match cancel.error() {
         Some(error) => state.fail(error),
         None => state.reply(|writer| write_encoded(TIMEOUT_REPLY, writer)),
     }
@@ -206,7 +209,7 @@ fn reply_cancelled(state: &mut Connection, ending: Cancel) -> Verdict {
 /// The time left until `grace` after the command's timeout; `None` if that has passed.
 fn time_left(
     cx: &Context,
-    wait: &MultiWait,
+    wait: &CrossGroupWait,
     command: &BlockingCommand<'_>,
     grace: Micros,
 ) -> Option<Micros> {

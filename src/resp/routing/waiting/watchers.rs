@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_client as client;
-use sunstar_txn::guests::{FIRST_WAITER, INVITED_PREFIX, JOINABLE_ID_SUFFIX};
-use sunstar_txn::locks::{KEY_READY, LockOp, WAITING_PREFIX};
+use sunstar_txn::guests::{FIRST_WAITER_PREFIX, INVITED_PREFIX, JOINABLE_ID_SUFFIX};
+use sunstar_txn::locks::{KEY_READY_PREFIX, LockOp, WAITING_PREFIX};
 
 use super::command::BlockingCommand;
-use crate::connection::{Cancel, MultiWait, Pending, Shape, WaitPhase, Watcher};
+use crate::connection::{CancelReason, CrossGroupWait, Pending, ReplyShape, WaitPhase, Watcher};
 use crate::context::Context;
 use crate::plan::AccessMode;
 use crate::protocol::{ErrorClass, Failure};
@@ -31,7 +31,7 @@ pub(super) enum Wakeup {
 /// unavailable group would only block other clients.
 pub(super) fn create_watchers(
     cx: &mut Context,
-    wait: &mut MultiWait,
+    wait: &mut CrossGroupWait,
     command: &BlockingCommand<'_>,
 ) {
     let has_failures = has_failures(cx);
@@ -62,19 +62,19 @@ pub(super) fn create_watchers(
 
 pub(super) fn take_wakeup(
     cx: &mut Context,
-    wait: &mut MultiWait,
+    wait: &mut CrossGroupWait,
     command: &BlockingCommand<'_>,
 ) -> Wakeup {
-    let (mut wakeup, mut ready, mut invited) = (Wakeup::Nothing, None, None);
+    let (mut wakeup, mut ready, mut joinable) = (Wakeup::Nothing, None, None);
     for mut watcher in std::mem::take(&mut wait.watchers) {
         match watcher.outcome.take() {
             Some(Ok(answer)) => {
-                let after = |head| reported_position(&answer, head, &watcher);
-                let own = after(KEY_READY)
+                let after = |head| reported_key_position(&answer, head, &watcher);
+                let own = after(KEY_READY_PREFIX)
                     .map(|it| (it, false))
-                    .or(after(FIRST_WAITER).map(|it| (it, true)));
+                    .or(after(FIRST_WAITER_PREFIX).map(|it| (it, true)));
                 ready = ready.into_iter().chain(own).min();
-                invited = invited.into_iter().chain(after(INVITED_PREFIX)).min();
+                joinable = joinable.into_iter().chain(after(INVITED_PREFIX)).min();
             }
             // The watcher's slots are moving apart, so each slot gets a watcher of its own.
             Some(Err(Failure::SlotElsewhere)) => {
@@ -97,7 +97,7 @@ pub(super) fn take_wakeup(
     }
     // Do not share pops during an outage: all sharing clients would wait for a group that only one of them needs.
     let may_share = !has_failures(cx);
-    match (ready, invited, wakeup) {
+    match (ready, joinable, wakeup) {
         (Some((position, serves)), ..) => Wakeup::Ready(position, serves && may_share),
         (None, Some(position), Wakeup::Nothing) if may_share => Wakeup::ReservedForOther(position),
         (.., wakeup) => wakeup,
@@ -105,7 +105,11 @@ pub(super) fn take_wakeup(
 }
 
 /// Renews a blocked client's registration in each group, unless a call is in flight or the final one was sent.
-pub(super) fn renew_watchers(cx: &mut Context, connection: ConnectionId, wait: &mut MultiWait) {
+pub(super) fn renew_watchers(
+    cx: &mut Context,
+    connection: ConnectionId,
+    wait: &mut CrossGroupWait,
+) {
     let since = wait.id_and_rank.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
     let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000);
     let is_due =
@@ -120,8 +124,8 @@ pub(super) fn renew_watchers(cx: &mut Context, connection: ConnectionId, wait: &
         let ticket =
             cx.submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
         let ticket = *watcher.ticket.insert(ticket.expect("only short commands wait"));
-        let detached = cx.detached_pending(AccessMode::Write.on_slot(slot));
-        cx.put_in_flight(ticket, Pending { connection, shape: Shape::Watcher, ..detached });
+        let detached = cx.clientless_call(AccessMode::Write.on_slot(slot));
+        cx.put_in_flight(ticket, Pending { connection, shape: ReplyShape::Watcher, ..detached });
     }
 }
 
@@ -142,26 +146,26 @@ pub(crate) fn handle_watcher_outcome(
             WaitPhase::Watching => answer.starts_with(WAITING_PREFIX),
             WaitPhase::InKeyQueue(own) => {
                 answer.starts_with(WAITING_PREFIX)
-                    || reported_position(answer, INVITED_PREFIX, watcher)
+                    || reported_key_position(answer, INVITED_PREFIX, watcher)
                         .is_some_and(|it| it >= own)
             }
             _ => false,
         };
-        let is_calm = outcome.as_ref().is_ok_and(is_no_news)
+        let is_idle = outcome.as_ref().is_ok_and(is_no_news)
             && wait.unwatched_keys == 0
             && cx.now < wait.deadline
             && !has_failures(cx);
         (watcher.ticket, state.client.last_active) = (None, cx.now);
-        if is_calm && !state.is_postponed {
+        if is_idle && !state.is_postponed {
             renew_watchers(cx, connection, wait);
         } else {
             watcher.outcome = Some(outcome);
             cx.outbox.runnable.push_back(connection);
-            if let Some(guest) =
+            if let Some(queued) =
                 state.blocking.in_group.as_mut().filter(|it| it.join_request.is_some())
             {
-                guest.cancel.get_or_insert(Cancel::Timeout);
-                cx.calls.client.hurry(guest.step_ticket as u64, true);
+                queued.cancel.get_or_insert(CancelReason::Timeout);
+                cx.calls.client.hurry(queued.step_ticket as u64, true);
             }
         }
     }
@@ -173,13 +177,13 @@ fn has_failures(cx: &Context) -> bool {
 }
 
 /// Removes a wait's watchers, when its command has its reply or its client has left.
-pub(crate) fn end_cross_group_wait(cx: &mut Context, wait: Option<Box<MultiWait>>) {
+pub(crate) fn end_cross_group_wait(cx: &mut Context, wait: Option<Box<CrossGroupWait>>) {
     if let Some(mut wait) = wait {
         cancel_all(cx, &mut wait);
     }
 }
 
-pub(super) fn cancel_all(cx: &mut Context, wait: &mut MultiWait) {
+pub(super) fn cancel_all(cx: &mut Context, wait: &mut CrossGroupWait) {
     wait.watchers.drain(..).for_each(|watcher| cancel_watcher(cx, &watcher));
 }
 
@@ -190,9 +194,9 @@ fn cancel_watcher(cx: &mut Context, watcher: &Watcher) {
     cx.send_unawaited(watcher.slot, &LockOp::Unwatch.encode(&[watcher.id.as_bytes()]));
 }
 
-/// Adds one watcher for each set of these keys whose slots have the same `part`.
+/// Groups the keys at `positions` by the value that `part` gives their slots, and adds one watcher for each set.
 fn add_grouped_watchers(
-    wait: &mut MultiWait,
+    wait: &mut CrossGroupWait,
     command: &BlockingCommand<'_>,
     positions: impl IntoIterator<Item = usize>,
     part: impl Fn(Slot) -> u32,
@@ -208,7 +212,7 @@ fn add_grouped_watchers(
 }
 
 fn add_watcher(
-    wait: &mut MultiWait,
+    wait: &mut CrossGroupWait,
     command: &BlockingCommand<'_>,
     slot: Slot,
     key_positions: Vec<usize>,
@@ -230,8 +234,8 @@ fn add_watcher(
     });
 }
 
-/// The position among the command's keys of the key that a watcher's answer reports, if it begins with `head`.
-fn reported_position(answer: &[u8], head: &[u8], watcher: &Watcher) -> Option<usize> {
+/// Returns the index in the command's key list of the key that a watcher reports, if `answer` starts with `head`.
+fn reported_key_position(answer: &[u8], head: &[u8], watcher: &Watcher) -> Option<usize> {
     let own = usize::try_from(decimal::read(answer.strip_prefix(head)?.trim_ascii_end())?).ok()?;
     Some(watcher.key_positions.get(own).copied().unwrap_or(0))
 }

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
-use sunstar_remote::asking::PollTimer;
+use sunstar_remote::admin_request::PollTimer;
 
 use super::messages::{
     Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive_frame, send_frame,
@@ -55,7 +55,7 @@ impl ChildProcess {
 
     /// Spawns the child. Avoids `pre_exec`, which would force a `fork` and stall the node while page tables are copied.
     fn spawn() -> io::Result<Self> {
-        let (socket, theirs) = UnixStream::pair()?;
+        let (socket, child_end) = UnixStream::pair()?;
         socket.set_read_timeout(Some(STALL_TIMEOUT))?;
         socket.set_write_timeout(Some(STALL_TIMEOUT))?;
         let mut command = Command::new(SELF_EXE_PATH);
@@ -66,7 +66,7 @@ impl ChildProcess {
                 command.env_remove(name);
             }
         }
-        command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
+        command.stdin(OwnedFd::from(child_end)).stdout(Stdio::null()).stderr(Stdio::null());
         Ok(Self { process: Some(command.spawn()?), socket })
     }
 
@@ -92,10 +92,10 @@ impl ChildProcess {
     }
 
     fn exit_status(&mut self) -> Option<String> {
-        let mut pauses = PollTimer::with_timeout(EXIT_TIMEOUT);
+        let mut timer = PollTimer::with_timeout(EXIT_TIMEOUT);
         loop {
             let status = self.process.as_mut()?.try_wait().ok()?;
-            if status.is_some() || !pauses.wait() {
+            if status.is_some() || !timer.wait() {
                 return status.map(|it| format!("it ended with {it}"));
             }
         }

@@ -15,11 +15,11 @@ use sunstar_placement::BackupName;
 use super::messages::{
     Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive_frame, send_frame,
 };
-use crate::outage::RetryPolicy;
 use crate::progress::{format_time, wall_time};
 use crate::reading::{self, BackupValidity};
 use crate::store::Store;
-use crate::uploads::{Sink, UploadOrder, Uploads};
+use crate::store_retry::RetryPolicy;
+use crate::uploads::{PartSink, UploadOrder, Uploads};
 
 /// The interval between heartbeats while a request is running.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -115,7 +115,9 @@ fn execute_operation(
             BackupValidity::Valid { .. } => {
                 format!("{location} is another cluster's backup").into()
             }
-            BackupValidity::Invalid(why) => format!("{location} cannot be read back: {why}").into(),
+            BackupValidity::Invalid(reason) => {
+                format!("{location} cannot be read back: {reason}").into()
+            }
         },
         Operation::Size => Store::list_location(location, retries)?.bytes.into(),
         Operation::Delete => Store::delete(location, retries).map(|()| Value::Null)?,

@@ -5,7 +5,7 @@ use std::io::Cursor;
 
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
-use sunstar_kv::{Command, Machine, Operation, Position, View};
+use sunstar_kv::{BackupView, Command, Machine, Operation, Position};
 use sunstar_rdb::{Item, Reader, Type, Value, Writer};
 
 use super::*;
@@ -52,9 +52,14 @@ fn populated_machine() -> Machine {
     machine
 }
 
-fn push_snapshot(spool: &mut Spool, image: &View, earlier: Option<&View>, piece_bytes: usize) {
+fn push_snapshot(
+    spool: &mut Spool,
+    image: &BackupView,
+    earlier: Option<&BackupView>,
+    chunk_bytes: usize,
+) {
     let mut round = image.slot_chunks(slot(), earlier);
-    while let Some(piece) = round.next_piece(piece_bytes) {
+    while let Some(piece) = round.next_piece(chunk_bytes) {
         assert!(spool.push(slot(), &piece).is_ok());
     }
 }
@@ -87,15 +92,16 @@ fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
     let (bucket, slots) = (slot().position() / BUCKET_SLOTS, [slot()].into_iter().collect());
     let content = spool.rebuild_bucket(bucket, &slots).unwrap().next().unwrap().unwrap();
     let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
-    let date = |expiry| (expiry != 0).then(|| CLOCK_OFFSET_MS.saturating_add_unsigned(expiry));
+    let to_unix_ms =
+        |expiry| (expiry != 0).then(|| CLOCK_OFFSET_MS.saturating_add_unsigned(expiry));
     for database in content.databases() {
         expected.select_database(database);
         for (key, value, expiry) in content.strings(database) {
-            expected.write_string(key, &value, date(expiry)).unwrap();
+            expected.write_string(key, &value, to_unix_ms(expiry)).unwrap();
         }
         for (key, mut value, expiry) in content.collections(database) {
             value.shift_deadlines(CLOCK_OFFSET_MS);
-            expected.write_collection(key, &value, date(expiry)).unwrap();
+            expected.write_collection(key, &value, to_unix_ms(expiry)).unwrap();
         }
     }
     let (mut totals, mut disputed) = (Vec::new(), Vec::new());
@@ -119,9 +125,9 @@ fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
 #[test]
 fn streamed_slot_matches_rebuilt_slot_for_any_chunk_size() {
     let image = populated_machine().backup_view();
-    for piece_bytes in [300, 512 << 10] {
+    for chunk_bytes in [300, 512 << 10] {
         let mut spool = Spool::new().ok().unwrap();
-        push_snapshot(&mut spool, &image, None, piece_bytes);
+        push_snapshot(&mut spool, &image, None, chunk_bytes);
         spool.commit();
         assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), image.content_hash(slot()));
     }

@@ -75,7 +75,7 @@ impl<R: BufRead> CommandReader<R> {
         self.unread_range.start +=
             (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
         match line[..] {
-            [sign, ..] if !signs.contains(&sign) => Err(corruption_error()),
+            [prefix, ..] if !signs.contains(&prefix) => Err(corruption_error()),
             [_, .., b'\n'] => Ok(line),
             _ if self.unread_range.is_empty() => Err(ErrorKind::UnexpectedEof.into()),
             _ => Err(corruption_error()),

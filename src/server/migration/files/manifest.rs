@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sunstar_cli::failure::Failure;
 
-use super::part::read_error;
+use super::input_file::read_error;
 
 /// Finds a log's manifest. `path` may be the log's directory, Redis' directory, the manifest or one of its files.
 pub(super) fn find_manifest(path: &Path) -> Result<Option<PathBuf>, Failure> {
@@ -24,7 +24,7 @@ pub(super) fn find_manifest(path: &Path) -> Result<Option<PathBuf>, Failure> {
         0 => {
             "it is a directory without the manifest of an append-only log: name the directory that has the manifest, or the files"
         }
-        // This is ambiguous: only Redis' configuration says whether `dump.rdb` or the AOF is current.
+        // A directory with both `dump.rdb` and an AOF is ambiguous: only Redis' configuration says which is current.
         1 if inner.is_dir() && real.join("dump.rdb").exists() => {
             "it holds both dump.rdb and an append-only log: name the one that Redis loads"
         }
@@ -128,15 +128,15 @@ pub fn manifest_parts(manifest: &str) -> Vec<Option<(&str, &str)>> {
 /// Parses a manifest line into file name and type. Names may be quoted, and must not contain `/`.
 fn parse_line(line: &str) -> Option<(&str, &str)> {
     let (mut words, mut is_escaped) = (Vec::new(), false);
-    let is_quote = |sign| {
+    let is_quote = |character| {
         let is_plain = !is_escaped;
-        is_escaped = is_plain && sign == '\\';
-        is_plain && sign == '"'
+        is_escaped = is_plain && character == '\\';
+        is_plain && character == '"'
     };
-    for (number, stretch) in line.split(is_quote).enumerate() {
+    for (number, segment) in line.split(is_quote).enumerate() {
         match number % 2 {
-            0 => words.extend(stretch.split_ascii_whitespace()),
-            _ => words.push(stretch),
+            0 => words.extend(segment.split_ascii_whitespace()),
+            _ => words.push(segment),
         }
     }
     let value =

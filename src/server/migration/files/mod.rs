@@ -16,14 +16,14 @@
 //! Source: "Redis persistence" in Redis' documentation, and logs that Redis 7.2 to 8.8 and Valkey 9 wrote.
 
 mod commands;
-mod dialect;
-mod layout;
-mod machine;
+mod input_file;
 mod manifest;
-mod part;
 mod replay;
+mod replay_machine;
+mod source_files;
 #[cfg(test)]
 mod tests;
+mod translation;
 
 use std::collections::BTreeSet;
 
@@ -31,42 +31,45 @@ use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
 
 use super::libraries::{Libraries, LibrarySync};
-use super::options::{Databases, Options};
+use super::options::{DatabaseFilter, Options};
 use super::report::{Progress, Report, unix_time_ms};
-use super::selection::{Action, ImportFilter};
+use super::selection::{ImportAction, ImportFilter};
 use super::skipped::SkipOrigin;
 use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, Target};
 pub use commands::log_commands;
-use layout::SourceFiles;
+use input_file::InputFile;
 pub use manifest::manifest_parts;
-use part::InputFile;
-use replay::Replay;
+use replay::AofReplay;
+use source_files::SourceFiles;
 
 /// The eviction check ignores keys that expire within this time, as they may have expired by the target's clock.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
-    let databases = Databases(options.database);
+    let databases = DatabaseFilter(options.database);
     let layouts = open_sources(options)?;
     let mut target = Target::connect(options)?;
     target.check_empty(options, databases)?;
     let selection = ImportFilter { databases, limits: target.limits()? };
     let (now, mut registry, mut sources) = (unix_time_ms(), LibrarySync::new(options), Vec::new());
     for (number, layout) in layouts.into_iter().enumerate() {
-        let (source, mut libraries) = (Source::read(layout, now, report)?, Libraries::default());
+        let (source, mut libraries) =
+            (FileSource::read(layout, now, report)?, Libraries::default());
         source.for_each_action("checking", selection, &mut report.progress, |selected| {
             match selected {
-                Action::Write(write) if has_expired(&write, now) => report.expired_keys += 1,
-                Action::Write(write) => {
+                ImportAction::Write(write) if has_expired(&write, now) => report.expired_keys += 1,
+                ImportAction::Write(write) => {
                     report.imported_keys += 1;
                     target.check_permission(write)?;
                 }
-                Action::Library(code) => libraries.add(code),
-                Action::Skip(skip) => report.skipped.add(skip, SkipOrigin::Snapshot(number))?,
+                ImportAction::Library(code) => libraries.add(code),
+                ImportAction::Skip(skip) => {
+                    report.skipped.add(skip, SkipOrigin::Snapshot(number))?
+                }
             }
             Ok(())
         })?;
-        let libraries = source.aof_replay.as_ref().map_or(libraries, Replay::libraries);
+        let libraries = source.aof_replay.as_ref().map_or(libraries, AofReplay::libraries);
         registry.set_libraries(number, libraries, &mut report.skipped)?;
         sources.push(source);
     }
@@ -89,7 +92,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     for source in &sources {
         source.for_each_action("importing", selection, &mut report.progress, |selected| {
             match selected {
-                Action::Write(write) if !has_expired(&write, now) => target.push(write),
+                ImportAction::Write(write) if !has_expired(&write, now) => target.push(write),
                 _ => Ok(()),
             }
         })?;
@@ -104,7 +107,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
 
 /// Checks that every unexpired key exists, because a target at `maxmemory` accepts writes by evicting other keys.
 fn check_nothing_evicted(
-    sources: &[Source],
+    sources: &[FileSource],
     selection: ImportFilter,
     target: &mut Target,
     progress: &mut Progress,
@@ -112,7 +115,7 @@ fn check_nothing_evicted(
     let (mut keys, mut bytes, mut absent) = (Vec::new(), 0, 0);
     for source in sources {
         source.for_each_action("comparing", selection, progress, |selected| {
-            let Action::Write(write) = selected else { return Ok(()) };
+            let ImportAction::Write(write) = selected else { return Ok(()) };
             let may_be_gone = match &write.content {
                 KeyContent::Deleted => true,
                 KeyContent::String(_) => false,
@@ -154,19 +157,19 @@ fn open_sources(options: &Options) -> Result<Vec<SourceFiles>, Failure> {
 }
 
 fn has_expired(write: &KeyWrite, now: i64) -> bool {
-    write.expiry_ms.is_some_and(|date| date <= now)
+    write.expiry_ms.is_some_and(|expiry| expiry <= now)
 }
 
 /// The data of one Redis instance: a snapshot and any commands logged after it.
-struct Source {
+struct FileSource {
     snapshot: Option<InputFile>,
     /// Whether the RDB file was given without an append-only log. If so, it must not be marked as an AOF base.
     is_snapshot_only: bool,
     /// The result of replaying the commands logged after the snapshot, if there are any.
-    aof_replay: Option<Replay>,
+    aof_replay: Option<AofReplay>,
 }
 
-impl Source {
+impl FileSource {
     fn read(layout: SourceFiles, now_ms: i64, report: &mut Report) -> Result<Self, Failure> {
         let aof_replay = layout.replay(now_ms, report)?;
         let is_snapshot_only = !layout.has_manifest && aof_replay.is_none();
@@ -178,23 +181,23 @@ impl Source {
         activity: &str,
         selection: ImportFilter,
         progress: &mut Progress,
-        mut take: impl FnMut(Action) -> Result<(), Failure>,
+        mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         if let Some(part) = &self.snapshot {
-            let ending = part.read_snapshot(activity, progress, |item| {
+            let info = part.read_snapshot(activity, progress, |item| {
                 let item = match &self.aof_replay {
                     Some(replay) => replay.filter_untouched(item),
                     None => Some(item),
                 };
-                item.map_or(Ok(()), |item| take(selection.select_item(item)?))
+                item.map_or(Ok(()), |item| visit(selection.select_item(item)?))
             })?;
-            if ending.commands_offset.is_some() && !part.may_have_commands() {
-                return Err(part.error(layout::UNEXPECTED_COMMANDS_ERROR));
+            if info.commands_offset.is_some() && !part.may_have_commands() {
+                return Err(part.error(source_files::UNEXPECTED_COMMANDS_ERROR));
             }
-            if ending.is_aof_base && self.is_snapshot_only {
-                return Err(part.error(layout::INCOMPLETE_LOG_ERROR));
+            if info.is_aof_base && self.is_snapshot_only {
+                return Err(part.error(source_files::INCOMPLETE_LOG_ERROR));
             }
         }
-        self.aof_replay.as_ref().map_or(Ok(()), |replay| replay.for_each_key(selection, take))
+        self.aof_replay.as_ref().map_or(Ok(()), |replay| replay.for_each_key(selection, visit))
     }
 }

@@ -16,15 +16,15 @@ use sunstar_commands::Id;
 use sunstar_rdb::{Item, Record, Value};
 
 use super::commands::Argv;
-use super::dialect::{self, Key};
-use super::machine::{Rejection, ReplayMachine};
+use super::replay_machine::{ReplayError, ReplayMachine};
+use super::translation::{self, KeyAccess};
 use crate::libraries::Libraries;
-use crate::options::Databases;
-use crate::selection::{Action, ImportFilter};
+use crate::options::DatabaseFilter;
+use crate::selection::{ImportAction, ImportFilter};
 use crate::skipped::{Reason, Skip, SkipLog, SkipOrigin};
-use crate::target::{KeyContent, KeyWrite, Limits};
+use crate::target::{KeyContent, KeyWrite, TargetLimits};
 
-pub(super) struct Replay {
+pub(super) struct AofReplay {
     machine: ReplayMachine,
     libraries: Libraries,
     now_ms: i64,
@@ -40,7 +40,7 @@ pub(super) struct Replay {
     skip_reasons: Vec<Reason>,
 }
 
-impl Replay {
+impl AofReplay {
     pub(super) fn new(now_ms: i64) -> Self {
         Self {
             machine: ReplayMachine::new(),
@@ -57,9 +57,9 @@ impl Replay {
 
     /// Pass 1: records which keys a logged command needs.
     pub(super) fn collect_keys(&mut self, words: Argv) {
-        for words in dialect::translate(words, self.now_ms) {
-            self.holds_all_keys |= dialect::has_patterns(&words);
-            for key in dialect::command_keys(&words) {
+        for words in translation::translate(words, self.now_ms) {
+            self.holds_all_keys |= translation::has_sort_patterns(&words);
+            for key in translation::command_keys(&words) {
                 self.logged_key_hashes.insert(self.logged_key_hashes.hasher().hash_one(key.name));
             }
         }
@@ -123,7 +123,7 @@ impl Replay {
                     .or_else(|skip| skipped.add(skip, SkipOrigin::LaterWrite))?;
             }
             _ => {
-                for words in dialect::translate(words, self.now_ms) {
+                for words in translation::translate(words, self.now_ms) {
                     match ALL_DATABASES.find(self.selected_database) {
                         Some(database) => self.write(database, &words, skipped)?,
                         None => self.skip_other_db(&words, skipped)?,
@@ -149,21 +149,24 @@ impl Replay {
         Some(item)
     }
 
-    /// Passes each key of the state machine through `selection` to `take`.
+    /// Passes each key of the state machine through `selection` to `visit`.
     pub(super) fn for_each_key(
         &self,
         selection: ImportFilter,
-        mut take: impl FnMut(Action) -> Result<(), Failure>,
+        mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         self.machine.for_each_key(|record| {
             // An expired placeholder is counted as an expired key, not as a skipped one.
             if let Value::String(value) = &record.value
                 && let Some(reason) = self.decode_placeholder(value)
-                && record.expiry_ms.is_none_or(|date| date > self.now_ms)
+                && record.expiry_ms.is_none_or(|expiry| expiry > self.now_ms)
             {
-                return take(Action::Skip(Skip { reason, name: record.key.unwrap_or_default() }));
+                return visit(ImportAction::Skip(Skip {
+                    reason,
+                    name: record.key.unwrap_or_default(),
+                }));
             }
-            take(selection.select_item(Item::Key(record))?)
+            visit(selection.select_item(Item::Key(record))?)
         })
     }
 
@@ -183,25 +186,26 @@ impl Replay {
 
     fn flush(&mut self, database: u8) {
         self.machine.flush(database);
-        for place in &mut self.database_map {
-            place.take_if(|place| *place == database);
+        for mapped in &mut self.database_map {
+            mapped.take_if(|mapped| *mapped == database);
         }
     }
 
     fn swap_databases(&mut self, one: u8, other: u8) {
         let call = call_of(["SWAPSLOTS", &one.to_string(), &other.to_string()]);
         self.machine.call(0, &call).expect("the databases exist");
-        for place in self.database_map.iter_mut().flatten().filter(|it| [one, other].contains(it)) {
-            *place = one + other - *place;
+        for mapped in self.database_map.iter_mut().flatten().filter(|it| [one, other].contains(it))
+        {
+            *mapped = one + other - *mapped;
         }
     }
 
     fn write(&mut self, database: u8, words: &Argv, skipped: &mut SkipLog) -> Result<(), Failure> {
-        let keys = dialect::command_keys(words);
+        let keys = translation::command_keys(words);
         let Err(reason) = self.execute(database, words, &keys) else { return Ok(()) };
         let written: Vec<_> = keys.iter().filter(|key| key.is_written).map(|it| it.name).collect();
         // Report the command as skipped now, because it may have changed unknown keys, which get no placeholder.
-        if written.is_empty() || dialect::command_spec(words).is_none() {
+        if written.is_empty() || translation::command_spec(words).is_none() {
             let name = written.first().copied().or(words.get(1).map(Vec::as_slice));
             let skip = Skip { reason: reason.clone(), name: name.unwrap_or_default().to_vec() };
             skipped.add(skip, SkipOrigin::LaterWrite)?;
@@ -214,18 +218,25 @@ impl Replay {
     }
 
     /// Executes a command, or returns why the keys that it writes cannot be imported.
-    fn execute(&mut self, database: u8, words: &Argv, keys: &[Key<'_>]) -> Result<(), Reason> {
+    fn execute(
+        &mut self,
+        database: u8,
+        words: &Argv,
+        keys: &[KeyAccess<'_>],
+    ) -> Result<(), Reason> {
         let name = || words[0].escape_ascii().take(64).map(char::from).collect();
-        let command = dialect::command_spec(words).ok_or_else(|| Reason::ReplayFailed(name()))?;
+        let command =
+            translation::command_spec(words).ok_or_else(|| Reason::ReplayFailed(name()))?;
         if !keys.is_empty() && keys.iter().all(|key| !key.is_written) || command.is_read() {
             return Ok(());
         }
         let may_meet_placeholder = !self.skip_reasons.is_empty();
-        if may_meet_placeholder && dialect::has_patterns(words) {
+        if may_meet_placeholder && translation::has_sort_patterns(words) {
             return Err(Reason::ReplayFailed(name()));
         }
         // `SET … KEEPTTL` is checked too, because a placeholder may lack the real key's expiry.
-        if may_meet_placeholder && (!ignores_value(command.id) || dialect::keeps_expiry(words)) {
+        if may_meet_placeholder && (!ignores_value(command.id) || translation::keeps_expiry(words))
+        {
             for key in keys.iter().filter(|key| key.is_read) {
                 self.placeholder_reason(database, key.name).map_or(Ok(()), Err)?;
             }
@@ -246,12 +257,12 @@ impl Replay {
     fn skip_other_db(&mut self, words: &Argv, skipped: &mut SkipLog) -> Result<(), Failure> {
         let reason = Reason::OtherDatabase(self.selected_database);
         let skip = |name: &[u8]| Skip { reason: reason.clone(), name: name.to_vec() };
-        if let Some((database, key)) = dialect::move_or_copy_target(words)
+        if let Some((database, key)) = translation::move_or_copy_target(words)
             && let Some(database) = ALL_DATABASES.find(database.cast_unsigned())
         {
             return self.set_placeholder(database, skip(key), None, skipped);
         }
-        let keys = dialect::command_keys(words);
+        let keys = translation::command_keys(words);
         let mut written = keys.iter().filter(|key| key.is_written && words[0] != b"DEL");
         written.try_for_each(|key| skipped.add(skip(key.name), SkipOrigin::LaterWrite))
     }
@@ -289,10 +300,10 @@ impl Replay {
     }
 }
 
-const ALL_DATABASES: Databases = Databases(None);
+const ALL_DATABASES: DatabaseFilter = DatabaseFilter(None);
 /// A filter that accepts all data that the local state machine can hold. The target cluster may support less.
 pub(super) const IMPORT_ALL: ImportFilter =
-    ImportFilter { databases: ALL_DATABASES, limits: Limits::NEWEST };
+    ImportFilter { databases: ALL_DATABASES, limits: TargetLimits::NEWEST };
 
 /// Returns whether a command ignores the key's value, and so also works on an unimportable key's placeholder.
 const fn ignores_value(id: Id) -> bool {
@@ -311,10 +322,10 @@ const fn ignores_value(id: Id) -> bool {
     )
 }
 
-fn skip_reason(command: &[u8], refusal: Rejection) -> Reason {
+fn skip_reason(command: &[u8], refusal: ReplayError) -> Reason {
     match refusal {
-        Rejection::TooLarge => Reason::ValueTooLarge(Limits::NEWEST.value_max),
-        Rejection::Error(error) => {
+        ReplayError::TooLarge => Reason::ValueTooLarge(TargetLimits::NEWEST.value_max),
+        ReplayError::Error(error) => {
             Reason::ReplayFailed(format!("{} ({error})", command.escape_ascii()))
         }
     }

@@ -6,10 +6,10 @@ use std::fmt::Write as _;
 use sunstar_rdb::{Collection, Item, Record, Type, TypeName, Value};
 
 use super::commands::{Argv, log_commands};
-use super::dialect::translate;
 use super::manifest::manifest_parts;
-use super::replay::{IMPORT_ALL, Replay};
-use crate::selection::Action;
+use super::replay::{AofReplay, IMPORT_ALL};
+use super::translation::translate;
+use crate::selection::ImportAction;
 use crate::skipped::SkipLog;
 use crate::target::KeyContent;
 
@@ -29,7 +29,7 @@ fn string_item(database: u64, name: &str) -> Item {
 
 /// Replays `log` on top of `base`. Returns the sorted keys, followed by the report of skipped items.
 fn replay_log(base: &[Item], log: &str) -> String {
-    let (mut replay, mut skipped) = (Replay::new(NOW_MS), SkipLog::new(None, true).unwrap());
+    let (mut replay, mut skipped) = (AofReplay::new(NOW_MS), SkipLog::new(None, true).unwrap());
     log.split("; ").for_each(|line| replay.collect_keys(split_words(line)));
     for item in base {
         replay.load(item.clone(), &mut skipped).unwrap();
@@ -48,16 +48,16 @@ fn replay_log(base: &[Item], log: &str) -> String {
     found.join("; ")
 }
 
-fn describe_action(selected: Action) -> String {
+fn describe_action(selected: ImportAction) -> String {
     let write = match selected {
-        Action::Write(write) if write.expiry_ms.is_some_and(|it| it <= NOW_MS) => {
+        ImportAction::Write(write) if write.expiry_ms.is_some_and(|it| it <= NOW_MS) => {
             return format!("{} expired", write.key.escape_ascii());
         }
-        Action::Write(write) => write,
-        Action::Skip(skip) => {
+        ImportAction::Write(write) => write,
+        ImportAction::Skip(skip) => {
             return format!("{} lost: {}", skip.name.escape_ascii(), skip.reason);
         }
-        Action::Library(_) => return "library".to_owned(),
+        ImportAction::Library(_) => return "library".to_owned(),
     };
     let value = match write.content {
         KeyContent::String(value) => value,
@@ -69,7 +69,7 @@ fn describe_action(selected: Action) -> String {
     };
     let mut text =
         format!("{}/{}={}", write.database, write.key.escape_ascii(), value.escape_ascii());
-    write.expiry_ms.iter().for_each(|date| write!(text, "@{date}").unwrap());
+    write.expiry_ms.iter().for_each(|expiry| write!(text, "@{expiry}").unwrap());
     text
 }
 
@@ -141,7 +141,7 @@ fn a_large_hash_is_rebuilt_with_its_deadlines() {
 }
 
 fn collection_after(calls: impl Iterator<Item = Vec<u8>>) -> Collection {
-    let (mut machine, mut found) = (super::machine::ReplayMachine::new(), None);
+    let (mut machine, mut found) = (super::replay_machine::ReplayMachine::new(), None);
     calls.for_each(|call| _ = machine.call(0, &call).unwrap());
     let keep = |record: Record| {
         found = Some(record.value);

@@ -6,8 +6,8 @@ use sunstar_base::decimal;
 use sunstar_commands::{Command, Id};
 use sunstar_rdb::Value;
 
-use super::trouble::LiveError;
-use crate::options::Databases;
+use super::error::LiveError;
+use crate::options::DatabaseFilter;
 use crate::skipped::{Reason, Skip};
 use crate::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 
@@ -20,8 +20,8 @@ pub(super) enum KeyState {
 
 /// Changes not yet applied to the target. They are kept across reconnects, since the stream resumes after them.
 #[derive(Default)]
-pub(super) struct Changes {
-    databases: Databases,
+pub(super) struct PendingChanges {
+    databases: DatabaseFilter,
     /// The database that the replication stream has selected.
     pub(super) current_db: u64,
     /// The databases that were flushed before the pending key changes.
@@ -33,8 +33,8 @@ pub(super) struct Changes {
     command_bytes: usize,
 }
 
-impl Changes {
-    pub(super) fn new(databases: Databases) -> Self {
+impl PendingChanges {
+    pub(super) fn new(databases: DatabaseFilter) -> Self {
         Self { databases, ..Self::default() }
     }
 
@@ -54,11 +54,11 @@ impl Changes {
     ) -> Result<bool, LiveError> {
         self.command_bytes += command.iter().map(Vec::len).sum::<usize>();
         let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        let unfollowable = || {
+        let unsupported = || {
             let name = words[0].escape_ascii();
             LiveError::source_changed(&format!("it ran {name}, which cannot be followed"))
         };
-        let number = |text| decimal::read(text).ok_or_else(unfollowable);
+        let number = |text| decimal::read(text).ok_or_else(unsupported);
         let database = |text| number(text).map(i64::cast_unsigned);
         let here = self.current_db;
         match (Command::named(words[0]).map(|it| it.id), &words[1..]) {
@@ -74,8 +74,8 @@ impl Changes {
                 return Ok(false);
             }
             (Some(Id::SET), &[key, value]) => self.record_set(key, value, None),
-            (Some(Id::SET), &[key, value, b"PXAT", date]) => {
-                self.record_set(key, value, Some(number(date)?));
+            (Some(Id::SET), &[key, value, b"PXAT", expiry]) => {
+                self.record_set(key, value, Some(number(expiry)?));
             }
             (Some(Id::MSET), pairs) => {
                 pairs
@@ -107,9 +107,9 @@ impl Changes {
             // `FUNCTION` changes no key. Function libraries are tracked separately.
             (Some(Id::FUNCTION), _) => {}
             // A script that is replicated verbatim may write keys that it does not declare.
-            (Some(Id::SWAPDB | Id::EVAL | Id::EVALSHA), _) => return Err(unfollowable()),
+            (Some(Id::SWAPDB | Id::EVAL | Id::EVALSHA), _) => return Err(unsupported()),
             _ => match &keys()?[..] {
-                [] => return Err(unfollowable()),
+                [] => return Err(unsupported()),
                 keys => keys.iter().for_each(|key| self.record_key_state(here, key, None)),
             },
         }
@@ -147,12 +147,15 @@ impl Changes {
 mod tests {
     use super::*;
 
-    fn changes_after(stream: &str) -> Result<Changes, LiveError> {
-        changes_after_in(Databases(Some(0)), stream)
+    fn changes_after(stream: &str) -> Result<PendingChanges, LiveError> {
+        changes_after_in(DatabaseFilter(Some(0)), stream)
     }
 
-    fn changes_after_in(imported: Databases, stream: &str) -> Result<Changes, LiveError> {
-        let mut changes = Changes::new(imported);
+    fn changes_after_in(
+        imported: DatabaseFilter,
+        stream: &str,
+    ) -> Result<PendingChanges, LiveError> {
+        let mut changes = PendingChanges::new(imported);
         for line in stream.split("; ") {
             let command: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
             changes.add(&command, || Ok(command.get(1).cloned().into_iter().collect()))?;
@@ -183,7 +186,7 @@ mod tests {
     #[test]
     fn each_database_keeps_its_own_changes() {
         let stream = "SET a 0; SELECT 1; SET a 1; MOVE a 2; FLUSHDB; SET b 1; SELECT 16; SET c 1";
-        let changes = changes_after_in(Databases(None), stream).unwrap();
+        let changes = changes_after_in(DatabaseFilter(None), stream).unwrap();
         assert_eq!(changes.flushed_dbs, [1].into());
         let keys = [(0, b"a".into()), (1, b"b".into()), (2, b"a".into())];
         assert_eq!(changes.key_states.into_keys().collect::<Vec<_>>(), keys);

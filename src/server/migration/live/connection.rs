@@ -11,8 +11,8 @@ use sunstar_tls::Stream;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::endpoint::Endpoint;
+use super::error::{LiveError, is_command_denied};
 use super::replies::ReplyReader;
-use super::trouble::{LiveError, is_command_denied};
 
 pub(super) struct Connection {
     reply_reader: ReplyReader<BufReader<Box<dyn Stream>>>,
@@ -116,7 +116,7 @@ impl Connection {
         self.reply_reader.read_value(1, PAYLOAD_MAX)
     }
 
-    /// Whether there is something to read within `timeout`.
+    /// Returns whether data is available to read, waiting for at most `timeout`.
     pub(super) fn has_input(&mut self, timeout: Duration) -> Result<bool, LiveError> {
         use ErrorKind::{Interrupted, WouldBlock};
         if !self.reply_reader.input.buffer().is_empty() {

@@ -7,7 +7,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_tls::{ClientTls, TlsError};
 use url::Url;
 
-use crate::options::{self, Databases, Options};
+use crate::options::{self, DatabaseFilter, Options};
 
 /// A Redis server's address and credentials. Displays as `host:port`, and has no `Debug`, to hide the password.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ const MALFORMED_URL_ERROR: &str = "the source is neither a file nor a URL of the
 
 impl Endpoint {
     /// Parses a URL into an endpoint and the databases to import. Errors never quote the URL.
-    pub(super) fn parse(text: &str, options: &Options) -> Result<(Self, Databases), Failure> {
+    pub(super) fn parse(text: &str, options: &Options) -> Result<(Self, DatabaseFilter), Failure> {
         let malformed = || Failure::usage(MALFORMED_URL_ERROR);
         let url = Url::parse(text).ok().filter(|url| url.query().or(url.fragment()).is_none());
         let url = url.ok_or_else(malformed)?;
@@ -45,7 +45,7 @@ impl Endpoint {
         };
         let endpoint =
             Self { host, port: url.port().unwrap_or(6379), credentials: credentials(&url), tls };
-        Ok((endpoint, Databases(options.database.or(database))))
+        Ok((endpoint, DatabaseFilter(options.database.or(database))))
     }
 }
 

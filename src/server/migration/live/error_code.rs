@@ -19,7 +19,7 @@ pub(super) enum ErrorCode {
     UnknownCommand,
     /// The server is not in cluster mode.
     NoCluster,
-    /// Any other `ERR`.
+    /// An error with the generic code `ERR` that no other variant covers.
     GenericErr,
     Other,
 }

@@ -9,8 +9,8 @@ use sunstar_rdb::{TypeName, Value, payload};
 
 use super::changes::KeyState;
 use super::connection::{Connection, PAYLOAD_MAX};
+use super::error::{LiveError, is_command_denied};
 use super::error_code::ErrorCode;
-use super::trouble::{LiveError, is_command_denied};
 use crate::report::unix_time_ms;
 use crate::target::BATCH_BYTES_MAX;
 
@@ -67,7 +67,7 @@ impl Fetcher {
         &mut self,
         database: u8,
         keys: &[&[u8]],
-        mut take: impl FnMut(&[u8], KeyState) -> Result<(), LiveError>,
+        mut visit: impl FnMut(&[u8], KeyState) -> Result<(), LiveError>,
     ) -> Result<(), LiveError> {
         self.select_database(database.into())?;
         let probes = self.fetch_key_info(keys)?;
@@ -78,7 +78,7 @@ impl Fetcher {
                 self.source.send()?;
                 let asked_ms = unix_time_ms();
                 for at in first..=last {
-                    take(keys[at], self.receive_state(probes[at], asked_ms)?)?;
+                    visit(keys[at], self.receive_state(probes[at], asked_ms)?)?;
                 }
                 (first, bytes) = (last + 1, 0);
             }
@@ -189,7 +189,7 @@ impl Fetcher {
         let expiry_ms = match self.source.receive()? {
             Reply::Integer(-2) => return Ok(KeyState::Absent),
             Reply::Integer(-1) => None,
-            Reply::Integer(date) if self.has_pexpiretime => Some(date),
+            Reply::Integer(expiry) if self.has_pexpiretime => Some(expiry),
             Reply::Integer(left) => Some(asked_ms.saturating_add(left)),
             reply => return Err(LiveError::bad_reply(self.expiry_command(), &reply)),
         };

@@ -16,17 +16,17 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Clock;
 use sunstar_rdb::Item;
 
-use super::changes::{Changes, KeyState};
+use super::changes::{KeyState, PendingChanges};
 use super::connection::{Connection, IDLE_TIMEOUT};
+use super::cutover::{CutoverMonitor, TargetPhase, manual_cutover_hint};
+use super::error::LiveError;
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
-use super::replication::{Link, StreamPosition, read_items, tmpdir_error};
-use super::switch::{CutoverMonitor, TargetPhase, manual_cutover_hint};
+use super::replication::{ReplicationLink, StreamPosition, read_items, tmpdir_error};
 use super::topology::{Role, Shard, Topology, info_field};
-use super::trouble::LiveError;
 use crate::libraries::Libraries;
 use crate::options::Options;
-use crate::selection::{Action, ImportFilter};
+use crate::selection::{ImportAction, ImportFilter};
 use crate::skipped::{Reason, Skip, SkipOrigin};
 use crate::target::{KeyContent, KeyWrite, Target};
 
@@ -56,17 +56,17 @@ pub(super) struct ImportJob {
 }
 
 /// A message from a follower thread to the supervisor.
-pub(super) enum Event {
+pub(super) enum FollowerEvent {
     /// A new snapshot of the source has started, which replaces any earlier one.
     SnapshotStarted,
     Skipped(Skip, SkipOrigin),
     FunctionLibraries(Libraries),
-    Status(Status),
+    Status(FollowerStatus),
     Failed(Failure),
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Status {
+pub(super) struct FollowerStatus {
     pub(super) phase: Phase,
     pub(super) keys: u64,
     pub(super) keys_expected: u64,
@@ -113,9 +113,9 @@ pub(super) struct Follower<'a> {
     job: &'a ImportJob,
     shard_index: usize,
     shard: &'a Shard,
-    event_sender: &'a SyncSender<(usize, Event)>,
+    event_sender: &'a SyncSender<(usize, FollowerEvent)>,
     target: Target,
-    status: Status,
+    status: FollowerStatus,
     libraries: Libraries,
     /// Whether this follower has already reported that the source denies `FUNCTION LIST`.
     function_list_denied: bool,
@@ -138,11 +138,11 @@ pub(super) struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// Follows the shard with this number until the job stops or fails.
+    /// Replicates the source shard at `shard_index` to the target until the import stops or fails.
     pub(super) fn run(
         job: &ImportJob,
         shard_index: usize,
-        event_sender: &SyncSender<(usize, Event)>,
+        event_sender: &SyncSender<(usize, FollowerEvent)>,
     ) {
         let outcome = Target::connect(&job.options).and_then(|target| {
             let (shard, clock) = (&job.topology.shards[shard_index], Clock::new());
@@ -152,7 +152,7 @@ impl Follower<'_> {
                 shard,
                 event_sender,
                 target,
-                status: Status::default(),
+                status: FollowerStatus::default(),
                 libraries: Libraries::default(),
                 function_list_denied: false,
                 uses_scan: job.options.scan || job.topology.role == Role::Unknown,
@@ -165,19 +165,17 @@ impl Follower<'_> {
                 last_keepalive_at: clock.now(),
                 clock,
             };
-            follower
-                .replicate_with_retries()
-                .map_err(|trouble| trouble.into_failure(&shard.primary))
+            follower.replicate_with_retries().map_err(|error| error.into_failure(&shard.primary))
         });
         if let Err(failure) = outcome {
-            let _ = event_sender.send((shard_index, Event::Failed(failure)));
+            let _ = event_sender.send((shard_index, FollowerEvent::Failed(failure)));
         }
     }
 
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
     fn replicate_with_retries(&mut self) -> Result<(), LiveError> {
         let (mut changes, mut last_cause) =
-            (Changes::new(self.job.selection.databases), String::new());
+            (PendingChanges::new(self.job.selection.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
                 Err(LiveError::Transient(cause) | LiveError::PrimaryLost(cause))
@@ -200,19 +198,19 @@ impl Follower<'_> {
         }
     }
 
-    fn replicate(&mut self, changes: &mut Changes) -> Result<(), LiveError> {
-        let mut switch = self.preflight_check()?;
+    fn replicate(&mut self, changes: &mut PendingChanges) -> Result<(), LiveError> {
+        let mut cutover = self.preflight_check()?;
         if self.uses_scan {
-            return self.import_by_scan(&mut switch);
+            return self.import_by_scan(&mut cutover);
         }
         let resume = self.source_id.clone().zip(self.offset);
         let resume =
             resume.map(|(replication_id, offset)| StreamPosition { replication_id, offset });
-        let Some(mut link) = Link::open(&self.shard.primary, resume.as_ref())? else {
+        let Some(mut link) = ReplicationLink::open(&self.shard.primary, resume.as_ref())? else {
             let primary = &self.shard.primary;
             eprintln!("Redis at {primary} refuses PSYNC: using SCAN and keyspace events");
             (self.uses_scan, self.source_id) = (true, None);
-            return self.import_by_scan(&mut switch);
+            return self.import_by_scan(&mut cutover);
         };
         // Fail after a failover even if the stream could resume: values read from the old primary may be lost.
         let replication_id = &link.position.replication_id;
@@ -220,7 +218,7 @@ impl Follower<'_> {
             return Err(source_replaced_error());
         }
         if link.has_snapshot {
-            *changes = Changes::new(self.job.selection.databases);
+            *changes = PendingChanges::new(self.job.selection.databases);
             self.copy_snapshot(&mut link)?;
             changes.current_db = link.initial_database;
         }
@@ -228,7 +226,7 @@ impl Follower<'_> {
             self.enter_phase(Phase::Finished);
             return Ok(());
         }
-        self.follow_stream(&mut link, changes, &mut switch)
+        self.follow_stream(&mut link, changes, &mut cutover)
     }
 
     /// Validates the source primary before requesting a snapshot, and estimates its number of keys.
@@ -236,8 +234,9 @@ impl Follower<'_> {
         let mut fetcher = self.open_fetcher()?;
         let source = &mut fetcher.source;
         self.verify_source(source)?;
-        let mut switch = CutoverMonitor::open(source, &self.shard.primary, self.job.topology.role)?;
-        self.warn_if_manual_cutover(&mut switch, source)?;
+        let mut cutover =
+            CutoverMonitor::open(source, &self.shard.primary, self.job.topology.role)?;
+        self.warn_if_manual_cutover(&mut cutover, source)?;
         let info = source.info("keyspace")?;
         let keys_in = |database| {
             let sizes = info_field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
@@ -250,22 +249,22 @@ impl Follower<'_> {
             fetcher
                 .check_permissions(databases.all().any(|it| it != 0 && keys_in(it).is_some()))?;
         }
-        Ok(switch)
+        Ok(cutover)
     }
 
     fn warn_if_manual_cutover(
         &mut self,
-        switch: &mut CutoverMonitor,
+        cutover: &mut CutoverMonitor,
         source: &mut Connection,
     ) -> Result<(), LiveError> {
-        let obstacle = switch.manual_cutover_reason(source)?;
-        self.status.needs_manual_cutover = obstacle.is_some();
-        if std::mem::replace(&mut self.cutover_warning, obstacle) != obstacle
-            && let Some(obstacle) = obstacle
+        let reason = cutover.manual_cutover_reason(source)?;
+        self.status.needs_manual_cutover = reason.is_some();
+        if std::mem::replace(&mut self.cutover_warning, reason) != reason
+            && let Some(reason) = reason
         {
             let primary = &self.shard.primary;
             eprintln!(
-                "warning: Redis at {primary} {obstacle}, so a fence cannot be seen. To switch, {}",
+                "warning: Redis at {primary} {reason}, so a fence cannot be seen. To switch, {}",
                 manual_cutover_hint()
             );
         }
@@ -274,40 +273,40 @@ impl Follower<'_> {
 
     fn target_phase(
         &mut self,
-        switch: &mut CutoverMonitor,
+        cutover: &mut CutoverMonitor,
         source: &mut Connection,
     ) -> Result<TargetPhase, LiveError> {
-        let had_lost_primary = switch.has_lost_primary;
+        let had_lost_primary = cutover.has_lost_primary;
         let goal =
-            switch.target_phase(source, self.job.finish_requested.load(Ordering::Relaxed))?;
-        if switch.has_lost_primary != had_lost_primary {
-            self.warn_if_manual_cutover(switch, source)?;
+            cutover.target_phase(source, self.job.finish_requested.load(Ordering::Relaxed))?;
+        if cutover.has_lost_primary != had_lost_primary {
+            self.warn_if_manual_cutover(cutover, source)?;
         }
         Ok(goal)
     }
 
-    /// Counts a full copy, and fails with the message `complaint` if there have been too many in a row.
-    fn begin_copy(&mut self, complaint: &str) -> Result<(), LiveError> {
+    /// Counts a full copy, and fails with the message `message` if there have been too many in a row.
+    fn begin_copy(&mut self, message: &str) -> Result<(), LiveError> {
         self.full_sync_count += 1;
         if self.full_sync_count > FULL_SYNCS_MAX {
-            Err(LiveError::SourceChanged(complaint.to_owned()))
+            Err(LiveError::SourceChanged(message.to_owned()))
         } else {
             Ok(())
         }
     }
 
-    fn copy_snapshot(&mut self, link: &mut Link) -> Result<(), LiveError> {
+    fn copy_snapshot(&mut self, link: &mut ReplicationLink) -> Result<(), LiveError> {
         self.begin_copy(
             "it keeps dropping the import before it has caught up: raise its \
              client-output-buffer-limit for replicas, and import again with --flush",
         )?;
         eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
         (self.offset, self.status.keys, self.libraries) = (None, 0, Libraries::default());
-        self.send_event(Event::SnapshotStarted);
+        self.send_event(FollowerEvent::SnapshotStarted);
         if self.job.may_write.load(Ordering::Relaxed) {
             self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
             link.read_snapshot(io::sink(), |item| self.handle_item(item, Pass::CheckAndWrite))?;
-            self.send_event(Event::FunctionLibraries(self.libraries.clone()));
+            self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
         } else {
             let snapshot = self.spool_and_validate(link)?;
             self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
@@ -323,24 +322,27 @@ impl Follower<'_> {
     }
 
     /// Validates the snapshot while spooling it to a file. Returns the file once all primaries' snapshots are accepted.
-    fn spool_and_validate(&mut self, link: &mut Link) -> Result<BufReader<File>, LiveError> {
+    fn spool_and_validate(
+        &mut self,
+        link: &mut ReplicationLink,
+    ) -> Result<BufReader<File>, LiveError> {
         let mut file = tempfile::tempfile().map_err(tmpdir_error)?;
         let copy = BufWriter::with_capacity(SPOOL_BUFFER_BYTES, &file);
         link.read_snapshot(copy, |item| self.handle_item(item, Pass::Checking))?;
         file.rewind().map_err(tmpdir_error)?;
         let mut fetcher = self.open_fetcher()?;
         self.verify_source(&mut fetcher.source)?;
-        self.send_event(Event::FunctionLibraries(self.libraries.clone()));
+        self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
         self.await_writable(|follower| follower.send_keepalive(link))?;
         Ok(BufReader::with_capacity(SPOOL_BUFFER_BYTES, file))
     }
 
     #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
-    fn await_writable(&mut self, mut meanwhile: impl FnMut(&mut Self)) -> Result<(), LiveError> {
+    fn await_writable(&mut self, mut on_wait: impl FnMut(&mut Self)) -> Result<(), LiveError> {
         self.target.finish_acl_checks()?;
         self.enter_phase(Phase::ReadyToWrite);
         while !self.job.may_write.load(Ordering::Relaxed) {
-            meanwhile(self);
+            on_wait(self);
             std::thread::sleep(BATCH_INTERVAL);
         }
         self.idle_since = self.clock.now();
@@ -348,7 +350,7 @@ impl Follower<'_> {
     }
 
     /// Keeps Redis from dropping a replication link that is not being read. A dropped link is resumed later anyway.
-    fn send_keepalive(&mut self, link: &mut Link) {
+    fn send_keepalive(&mut self, link: &mut ReplicationLink) {
         if self.clock.now().since(self.last_keepalive_at) > KEEPALIVE_INTERVAL.into() {
             self.last_keepalive_at = self.clock.now();
             _ = link.keep_alive();
@@ -362,7 +364,7 @@ impl Follower<'_> {
             self.enter_phase(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
         }
         let skip = match self.job.selection.select_item(item)? {
-            Action::Write(write) if self.owns_key(&write.key) => {
+            ImportAction::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
                 return if pass == Pass::Checking {
                     Ok(self.target.check_permission(write)?)
@@ -370,15 +372,15 @@ impl Follower<'_> {
                     Ok(self.target.push(write)?)
                 };
             }
-            Action::Write(write) => Skip { reason: Reason::UnownedSlot, name: write.key },
-            Action::Library(code) => {
+            ImportAction::Write(write) => Skip { reason: Reason::UnownedSlot, name: write.key },
+            ImportAction::Library(code) => {
                 self.libraries.add(code);
                 return Ok(());
             }
-            Action::Skip(skip) => skip,
+            ImportAction::Skip(skip) => skip,
         };
         if pass != Pass::Writing {
-            self.send_event(Event::Skipped(skip, SkipOrigin::Snapshot(self.shard_index)));
+            self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::Snapshot(self.shard_index)));
         }
         Ok(())
     }
@@ -387,13 +389,13 @@ impl Follower<'_> {
     /// its offset, so reaching that offset means that every write has been applied.
     fn follow_stream(
         &mut self,
-        link: &mut Link,
-        changes: &mut Changes,
-        switch: &mut CutoverMonitor,
+        link: &mut ReplicationLink,
+        changes: &mut PendingChanges,
+        cutover: &mut CutoverMonitor,
     ) -> Result<(), LiveError> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
         while !self.job.should_stop.load(Ordering::Relaxed) {
-            let goal = self.target_phase(switch, &mut fetcher.source)?;
+            let goal = self.target_phase(cutover, &mut fetcher.source)?;
             let (end, started) = (self.fetch_source_offset(&mut fetcher.source)?, self.clock.now());
             loop {
                 link.keep_alive()?;
@@ -433,8 +435,8 @@ impl Follower<'_> {
 
     fn collect_changes(
         &mut self,
-        link: &mut Link,
-        changes: &mut Changes,
+        link: &mut ReplicationLink,
+        changes: &mut PendingChanges,
         mut keys_of: impl FnMut(&[Vec<u8>]) -> Result<Vec<Vec<u8>>, LiveError>,
     ) -> Result<(), LiveError> {
         let started = self.clock.now();
@@ -444,7 +446,7 @@ impl Follower<'_> {
             self.status.change_count += u64::from(changes.add(&command, || keys_of(&command))?);
             if command[0] == b"FUNCTION" {
                 changes.skipped.extend(self.libraries.apply_command(&command).err());
-                self.send_event(Event::FunctionLibraries(self.libraries.clone()));
+                self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
             }
             (self.offset, self.idle_since) = (Some(link.position.offset), self.clock.now());
             if self.idle_since.since(started) > BATCH_INTERVAL.into() {
@@ -457,7 +459,7 @@ impl Follower<'_> {
     /// Applies `changes` to the target. On failure they stay pending, and reapplying them is harmless.
     fn apply_changes(
         &mut self,
-        changes: &mut Changes,
+        changes: &mut PendingChanges,
         fetcher: &mut Fetcher,
     ) -> Result<(), LiveError> {
         if !changes.flushed_dbs.is_empty() {
@@ -480,7 +482,7 @@ impl Follower<'_> {
         }
         self.target.flush()?;
         for skip in changes.skipped.drain(..) {
-            self.send_event(Event::Skipped(skip, SkipOrigin::LaterWrite));
+            self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::LaterWrite));
         }
         changes.clear();
         Ok(())
@@ -491,7 +493,7 @@ impl Follower<'_> {
         if let KeyState::Present { value, expiry_ms } = state {
             match self.job.selection.select_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
-                Err(skip) => self.send_event(Event::Skipped(skip, SkipOrigin::LaterWrite)),
+                Err(skip) => self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::LaterWrite)),
             }
         }
         if database != 0 && !self.job.selection.limits.supports_collections {
@@ -543,10 +545,10 @@ impl Follower<'_> {
 
     fn enter_phase(&mut self, phase: Phase) {
         self.status.phase = phase;
-        self.send_event(Event::Status(self.status));
+        self.send_event(FollowerEvent::Status(self.status));
     }
 
-    fn send_event(&self, event: Event) {
+    fn send_event(&self, event: FollowerEvent) {
         // Sending fails only if the supervisor is gone, in which case the process is about to exit.
         let _ = self.event_sender.send((self.shard_index, event));
     }

@@ -5,8 +5,8 @@ use sunstar_client::Reply;
 use sunstar_commands::{Access, KeySpec};
 
 use super::connection::{Connection, into_strings};
+use super::error::LiveError;
 use super::error_code::ErrorCode;
-use super::trouble::LiveError;
 
 /// A cache of key positions by command name. An entry is `None` if the positions depend on the arguments.
 #[derive(Default)]
@@ -27,9 +27,9 @@ impl KeyPositions {
             let positions = keys.find(command.len(), |at| &command[at]);
             return Ok(positions.map(|at| command[at].clone()).collect());
         }
-        let mut question = vec![&b"COMMAND"[..], b"GETKEYS"];
-        question.extend(command.iter().map(Vec::as_slice));
-        match source.try_call(&question)? {
+        let mut query = vec![&b"COMMAND"[..], b"GETKEYS"];
+        query.extend(command.iter().map(Vec::as_slice));
+        match source.try_call(&query)? {
             Reply::Error(error) if !ErrorCode::from_message(&error).has_err_prefix() => {
                 Err(LiveError::bad_reply("COMMAND", &Reply::Error(error)))
             }

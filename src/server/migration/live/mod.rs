@@ -19,19 +19,19 @@
 
 mod changes;
 mod connection;
+mod cutover;
 mod endpoint;
+mod error;
 mod error_code;
 mod fetch;
+mod flush_detector;
 mod follower;
 mod key_positions;
 mod notifications;
 pub(super) mod parsers;
 mod replication;
 mod replies;
-mod switch;
 mod topology;
-mod trouble;
-mod witnesses;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,9 +46,9 @@ use super::options::Options;
 use super::report::Report;
 use super::selection::ImportFilter;
 use super::target::Target;
+use cutover::{FENCE_MIN_REPLICAS, manual_cutover_hint};
 use endpoint::Endpoint;
-use follower::{Event, Follower, ImportJob, Phase, Status};
-use switch::{FENCE_MIN_REPLICAS, manual_cutover_hint};
+use follower::{Follower, FollowerEvent, FollowerStatus, ImportJob, Phase};
 use topology::Topology;
 
 const EVENT_QUEUE_CAPACITY: usize = 64;
@@ -60,7 +60,7 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
         ));
     }
     let (seed, databases) = Endpoint::parse(url, options)?;
-    let topology = Topology::discover(&seed).map_err(|trouble| trouble.into_failure(&seed))?;
+    let topology = Topology::discover(&seed).map_err(|error| error.into_failure(&seed))?;
     let mut target = Target::connect(options)?;
     target.check_empty(options, databases)?;
     let selection = ImportFilter { databases, limits: target.limits()? };
@@ -90,25 +90,25 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
 /// Handles the follower threads' events. Succeeds only after all have exited, so that none overwrites a client's write.
 fn supervise_followers(
     job: &ImportJob,
-    events: Receiver<(usize, Event)>,
+    events: Receiver<(usize, FollowerEvent)>,
     target: &mut Target,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut registry = LibrarySync::new(&job.options);
-    let mut statuses = vec![Status::default(); job.topology.shards.len()];
-    let mut has_invited = job.options.once || job.options.dry_run;
+    let mut statuses = vec![FollowerStatus::default(); job.topology.shards.len()];
+    let mut has_prompted = job.options.once || job.options.dry_run;
     for (number, event) in events {
         match event {
-            Event::Failed(failure) => return Err(failure),
-            Event::Skipped(skip, origin) => report.skipped.add(skip, origin)?,
-            Event::SnapshotStarted => {
+            FollowerEvent::Failed(failure) => return Err(failure),
+            FollowerEvent::Skipped(skip, origin) => report.skipped.add(skip, origin)?,
+            FollowerEvent::SnapshotStarted => {
                 report.may_have_written = true;
                 report.skipped.reset_snapshot(number);
             }
-            Event::FunctionLibraries(all) => {
+            FollowerEvent::FunctionLibraries(all) => {
                 registry.set_libraries(number, all, &mut report.skipped)?;
             }
-            Event::Status(status) => statuses[number] = status,
+            FollowerEvent::Status(status) => statuses[number] = status,
         }
         report.imported_keys = statuses.iter().map(|status| status.keys).sum();
         report.change_count = statuses.iter().map(|status| status.change_count).sum();
@@ -130,7 +130,7 @@ fn supervise_followers(
         }
         if phase >= Phase::Finished {
             job.should_stop.store(true, Ordering::Relaxed);
-        } else if phase == Phase::Following && !std::mem::replace(&mut has_invited, true) {
+        } else if phase == Phase::Following && !std::mem::replace(&mut has_prompted, true) {
             report.skipped.flush()?;
             let step = if statuses.iter().any(|status| status.needs_manual_cutover) {
                 manual_cutover_hint()
@@ -152,12 +152,13 @@ fn supervise_followers(
     Ok(())
 }
 
-fn slowest_phase(statuses: &[Status]) -> Phase {
+fn slowest_phase(statuses: &[FollowerStatus]) -> Phase {
     statuses.iter().map(|status| status.phase).min().unwrap_or_default()
 }
 
-fn describe_progress(statuses: &[Status]) -> String {
-    let sum = |field: fn(&Status) -> u64| statuses.iter().map(field).fold(0, u64::saturating_add);
+fn describe_progress(statuses: &[FollowerStatus]) -> String {
+    let sum =
+        |field: fn(&FollowerStatus) -> u64| statuses.iter().map(field).fold(0, u64::saturating_add);
     match slowest_phase(statuses) {
         Phase::Connecting => "waiting for Redis".to_owned(),
         Phase::Checking | Phase::ReadyToWrite => {

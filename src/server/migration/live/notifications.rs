@@ -1,4 +1,4 @@
-//! Keyspace events, which say what has changed in a source that does not replicate to the import.
+//! Uses keyspace events to detect changed keys when the import does not replicate from the source.
 //!
 //! Source: "Redis keyspace notifications" in Redis' documentation.
 
@@ -11,7 +11,7 @@ use sunstar_commands::Command;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::trouble::{LiveError, is_command_denied};
+use super::error::{LiveError, is_command_denied};
 
 /// Subscribes to both keyspace and keyevent channels, since the source may publish on either.
 const SUBSCRIBE_COMMAND: [&str; 2] = ["PSUBSCRIBE", "__key*__:*"];

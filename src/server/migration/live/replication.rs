@@ -9,7 +9,7 @@ use sunstar_rdb::{Error, Item, Reader};
 
 use super::connection::{Connection, into_strings};
 use super::endpoint::Endpoint;
-use super::trouble::{LiveError, is_command_denied};
+use super::error::{LiveError, is_command_denied};
 use crate::skipped::describe_rdb_error;
 
 #[derive(Clone)]
@@ -19,7 +19,7 @@ pub(super) struct StreamPosition {
     pub(super) offset: u64,
 }
 
-pub(super) struct Link {
+pub(super) struct ReplicationLink {
     connection: Connection,
     /// The stream position after the last command returned, or else the snapshot's position.
     pub(super) position: StreamPosition,
@@ -29,7 +29,7 @@ pub(super) struct Link {
     pub(super) initial_database: u64,
 }
 
-impl Link {
+impl ReplicationLink {
     /// Sends `PSYNC` to continue from `resume`. The primary may choose a full resync. Returns `None` if it denies
     /// replication.
     pub(super) fn open(
@@ -72,7 +72,7 @@ impl Link {
     pub(super) fn read_snapshot(
         &mut self,
         copy_writer: impl Write,
-        take: impl FnMut(Item) -> Result<(), LiveError>,
+        visit: impl FnMut(Item) -> Result<(), LiveError>,
     ) -> Result<(), LiveError> {
         let header = self.connection.read_line()?;
         if let Some(error) = header.strip_prefix('-') {
@@ -80,25 +80,25 @@ impl Link {
         }
         let mut input = self.connection.raw_reader();
         let mut tee = Tee { input: &mut input, copy_writer, failure: None };
-        let ending = read_items(&mut tee, take);
+        let result = read_items(&mut tee, visit);
         tee.failure.map_or_else(|| tee.copy_writer.flush(), Err).map_err(tmpdir_error)?;
         let length;
-        (length, self.initial_database) = ending?;
-        let is_whole = if let Some(marker) = header.strip_prefix("$EOF:") {
+        (length, self.initial_database) = result?;
+        let is_complete = if let Some(marker) = header.strip_prefix("$EOF:") {
             let mut end = vec![0; marker.len()];
             input.read_exact(&mut end)?;
             end == marker.as_bytes()
         } else {
             header == format!("${length}")
         };
-        if is_whole {
+        if is_complete {
             Ok(())
         } else {
             Err(LiveError::permanent("its snapshot does not end where announced"))
         }
     }
 
-    /// The next command, with its name in upper case, if one begins within `timeout`.
+    /// Returns the next replicated command, with its name in upper case, if one starts to arrive within `timeout`.
     pub(super) fn next_command(
         &mut self,
         timeout: Duration,
@@ -124,15 +124,15 @@ impl Link {
     }
 }
 
-/// Passes each snapshot item to `take`. Returns the snapshot's length and the database in which the stream starts.
+/// Passes each snapshot item to `visit`. Returns the snapshot's length and the database in which the stream starts.
 pub(super) fn read_items(
     input: impl Read,
-    mut take: impl FnMut(Item) -> Result<(), LiveError>,
+    mut visit: impl FnMut(Item) -> Result<(), LiveError>,
 ) -> Result<(u64, u64), LiveError> {
     let mut reader = Reader::new(input)?;
     loop {
         match reader.next_item() {
-            Ok(Some(item)) => take(item)?,
+            Ok(Some(item)) => visit(item)?,
             Ok(None) => return Ok((reader.position(), reader.stream_database())),
             Err(error @ (Error::UnknownType(_) | Error::Invalid(_))) => {
                 let (cause, remedy) = describe_rdb_error(&reader, &error);
@@ -155,9 +155,9 @@ struct Tee<R, W> {
 }
 
 impl<R: Read, W: Write> Read for Tee<R, W> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let count = self.input.read(room)?;
-        self.failure = self.copy_writer.write_all(&room[..count]).err();
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        self.failure = self.copy_writer.write_all(&buffer[..count]).err();
         if self.failure.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, ErrorKind, Read};
 use sunstar_base::resp::{Line, Token};
 use sunstar_client::Reply;
 
-use super::trouble::LiveError;
+use super::error::LiveError;
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
@@ -15,7 +15,7 @@ pub(super) struct ReplyReader<R> {
 }
 
 impl<R: BufRead> ReplyReader<R> {
-    /// The next line that is not empty. Redis sends empty ones while it prepares a snapshot.
+    /// Reads the next non-empty line. Redis sends empty lines while it prepares a snapshot.
     pub(super) fn read_line(&mut self) -> Result<String, LiveError> {
         let mut line = Vec::new();
         while line.trim_ascii().is_empty() {

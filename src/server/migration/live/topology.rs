@@ -7,8 +7,8 @@ use sunstar_client::Reply;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
+use super::error::LiveError;
 use super::error_code::ErrorCode;
-use super::trouble::LiveError;
 
 pub(super) struct Topology {
     /// The source's shards, which together cover every slot.

@@ -21,7 +21,7 @@ fn snapshot_indexes(disk: &Disk) -> Vec<u64> {
 fn a_snapshot_is_durable_once_complete_and_renamed() {
     let mut outcomes = BTreeMap::new();
     for seed in 0..200 {
-        let mut writer = sealed_writer(seed, 1);
+        let mut writer = durable_writer(seed, 1);
         write_snapshot(&mut writer, 1, 5);
         writer.now = writer.now + LONG_WAIT;
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
@@ -32,7 +32,7 @@ fn a_snapshot_is_durable_once_complete_and_renamed() {
         for _ in 0..moments {
             writer.now = writer.now + Micros(500);
             while let Some((_, it)) = writer.disk.poll(writer.now) {
-                assert_eq!(it, Output::SnapshotWritten(2));
+                assert_eq!(it, DiskOutput::SnapshotWritten(2));
                 done += 1;
             }
         }
@@ -53,7 +53,7 @@ fn a_snapshot_is_durable_once_complete_and_renamed() {
 
 #[test]
 fn a_corrupt_snapshot_can_be_repaired() {
-    let mut writer = sealed_writer(3, 1);
+    let mut writer = durable_writer(3, 1);
     let bad =
         FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), offset: 151 };
     let written = |writer: &mut Writer, snapshot, index| {
@@ -77,7 +77,7 @@ fn a_corrupt_snapshot_can_be_repaired() {
     assert_eq!(contents(&writer), None, "a newer one took its place");
     // A later file that reuses the corrupt file's ID must be left unchanged.
     for count in 1..12 {
-        let mut writer = sealed_writer(3, 1);
+        let mut writer = durable_writer(3, 1);
         written(&mut writer, 1, 5);
         assert!(writer.disk.flip_bit(bad));
         writer.disk.lose_power();
@@ -91,13 +91,13 @@ fn a_corrupt_snapshot_can_be_repaired() {
 
 #[test]
 fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
-    let mut writer = sealed_writer(1, 1);
+    let mut writer = durable_writer(1, 1);
     writer.disk.set_full(true);
     write_snapshot(&mut writer, 1, 5);
     writer.now = writer.now + LONG_WAIT;
-    assert_eq!(writer.disk.poll(writer.now), Some((CORE, Output::SnapshotFailed(1))));
+    assert_eq!(writer.disk.poll(writer.now), Some((CORE, DiskOutput::SnapshotFailed(1))));
     assert_eq!(snapshot_indexes(&writer.disk), [0; 0]);
-    let mut writer = sealed_writer(2, 1);
+    let mut writer = durable_writer(2, 1);
     write_snapshot(&mut writer, 1, 5);
     writer.disk.remove_snapshots(writer.now, CORE, GROUP);
     let mut done = Vec::new();
@@ -105,8 +105,8 @@ fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
         writer.now = due;
         done.extend(writer.disk.poll(due).map(|(_, done)| done));
     }
-    let written = Output::SnapshotWritten(1);
-    assert_eq!(done, [written.clone(), written, Output::SnapshotsRemoved(GROUP)]);
+    let written = DiskOutput::SnapshotWritten(1);
+    assert_eq!(done, [written.clone(), written, DiskOutput::SnapshotsRemoved(GROUP)]);
     writer.disk.lose_power();
     assert_eq!(snapshot_indexes(&writer.disk), [0; 0]);
 }

@@ -58,7 +58,7 @@ const PERSIST_SCRIPT: &str = "return redis.call('persist', KEYS[2])";
 pub(super) enum RoundKind {
     Transfers,
     SharedCounter,
-    /// Moves one key back and forth between this bank branch and the next, while other clients read it.
+    /// Moves one key between the given bank branch's slot and the next branch's, while other clients read it.
     MovingKey(usize),
     ExpiringKeys,
 }
@@ -69,17 +69,17 @@ pub(super) enum Activity {
     Initialize,
     Audit,
     ReadAccounts,
-    /// Runs the given transfer script on the keys of the given kind in two branches.
+    /// Runs the given transfer script on the keys with the given suffix in two bank branches (slots).
     Transfer(&'static str, &'static str, usize, usize),
     MoveListElement(usize, usize),
-    RenewMarkers,
+    RewriteMarkerKeys,
     SingleSlotWrite,
     IncrementCounter(Mode),
     ReadCounter(Mode),
-    /// Moves a key from this bank branch to the next if `true`, or back.
+    /// Moves a key from the given bank branch (slot) to the next one if the flag is set, and otherwise back.
     MoveKey(usize, bool),
     FindMovingKey(usize),
-    /// Uses `KEYS` to look for the key that moves between this bank branch and the next.
+    /// Uses `KEYS` to look for the key that moves between the given bank branch (slot) and the next one.
     ScanForMovingKey(usize),
     /// Sets the client's key with a TTL of the given milliseconds.
     SetExpiring(usize, u32),
@@ -93,13 +93,13 @@ pub(super) enum Activity {
 pub(super) enum Mode {
     /// A command that the gateway translates to a native operation.
     Native,
-    Call,
-    /// A script whose first key is in this bank branch. If `true`, it is not exactly-once, so gateways may merge it.
+    RedisCall,
+    /// A script whose first key is in the given branch's slot. With the flag it omits `ONCE`, so gateways may merge it.
     Script(usize, bool),
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Expected {
+pub(super) enum ExpectedReply {
     Initialized,
     /// The next value of the client's counter of transactions (index 0) or single-slot writes (index 1).
     NextWriteCount(usize),
@@ -118,7 +118,7 @@ pub(super) enum Expected {
     KeyExists(bool),
 }
 
-/// The key prefix of each bank branch.
+/// The key prefix of each bank branch, with the hash tag that selects the branch's slot.
 #[derive(Debug, Default)]
 pub(super) struct KeyPrefixes([String; BANK_BRANCHES.len()]);
 
@@ -135,8 +135,9 @@ impl RoundKind {
     /// Picks the next operation for the client with index `at`.
     pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> Activity {
         let [from, to] = [(); 2].map(|()| random.usize(..BANK_BRANCHES.len()));
-        let way =
-            [Mode::Native, Mode::Call, Mode::Script(from, false), Mode::Script(from, true)][to];
+        let mode =
+            [Mode::Native, Mode::RedisCall, Mode::Script(from, false), Mode::Script(from, true)]
+                [to];
         match (self, random.u8(..24)) {
             (Self::Transfers, 0..2) => Activity::Audit,
             (Self::Transfers, 2..7) => Activity::ReadAccounts,
@@ -147,10 +148,10 @@ impl RoundKind {
             (Self::Transfers, 15..19) => Activity::Transfer(MOVE_MEMBER_SCRIPT, "set", from, to),
             (Self::Transfers, 19..21) => Activity::MoveListElement(from, to),
             // This whole-keyspace script briefly blocks all other work, so it is rare.
-            (Self::Transfers, 21) if may_use_all => Activity::RenewMarkers,
+            (Self::Transfers, 21) if may_use_all => Activity::RewriteMarkerKeys,
             (Self::Transfers, _) => Activity::SingleSlotWrite,
-            (Self::SharedCounter, 0..16) => Activity::IncrementCounter(way),
-            (Self::SharedCounter, _) => Activity::ReadCounter(way),
+            (Self::SharedCounter, 0..16) => Activity::IncrementCounter(mode),
+            (Self::SharedCounter, _) => Activity::ReadCounter(mode),
             (Self::MovingKey(place), _) if at < 2 => Activity::MoveKey(place, at == 0),
             (Self::MovingKey(place), 0..6) if may_use_all => Activity::ScanForMovingKey(place),
             (Self::MovingKey(place), _) => Activity::FindMovingKey(place),
@@ -167,7 +168,7 @@ impl Activity {
 }
 
 impl KeyPrefixes {
-    /// Builds the prefixes from `tags`. Any remaining branches get their own hash tags.
+    /// Builds each bank branch's key prefix from the hash `tags`. Any remaining branches use their names as tags.
     pub(super) fn new(mut tags: impl Iterator<Item = String>) -> Self {
         Self(BANK_BRANCHES.map(|name| tags.next().unwrap_or_else(|| format!("{{{name}}}")) + name))
     }
@@ -177,14 +178,15 @@ impl KeyPrefixes {
     }
 
     /// Returns the command line for an operation of the client with index `at`.
-    pub(super) fn command(&self, business: Activity, at: usize) -> String {
+    pub(super) fn command(&self, operation: Activity, at: usize) -> String {
         let (count, tickets) = (self.count_key(at), self.key(COUNTER_BRANCH, "tickets"));
-        let loan = |place| self.key(place, &format!("loan{at}"));
+        let expiring_key = |place| self.key(place, &format!("loan{at}"));
         let everywhere = |kind| (0..BANK_BRANCHES.len()).map(move |place| self.key(place, kind));
-        match business {
+        match operation {
             Activity::Initialize => {
-                let batons = (0..BANK_BRANCHES.len()).map(|place| self.moving_key(place, false));
-                let keys = [self.key(0, "list"), self.key(1, "set")].into_iter().chain(batons);
+                let moving_keys =
+                    (0..BANK_BRANCHES.len()).map(|place| self.moving_key(place, false));
+                let keys = [self.key(0, "list"), self.key(1, "set")].into_iter().chain(moving_keys);
                 format!("{} {ELEMENT_COUNT}", script_command("EVAL", INIT_SCRIPT, keys))
             }
             Activity::Audit => {
@@ -202,18 +204,18 @@ impl KeyPrefixes {
             Activity::MoveListElement(from, to) => {
                 format!("LMOVE {} {} LEFT RIGHT", self.key(from, "list"), self.key(to, "list"))
             }
-            Activity::RenewMarkers => script_command(
+            Activity::RewriteMarkerKeys => script_command(
                 "EVAL",
                 MARKERS_SCRIPT,
                 [count].into_iter().chain(everywhere("mark")),
             ),
             Activity::SingleSlotWrite => format!("INCR {}", self.key(at, &format!("beside{at}"))),
-            Activity::IncrementCounter(Mode::Native | Mode::Call) => format!("INCR {tickets}"),
+            Activity::IncrementCounter(Mode::Native | Mode::RedisCall) => format!("INCR {tickets}"),
             Activity::IncrementCounter(Mode::Script(place, _)) => {
                 script_command("EVAL", INCREMENT_SCRIPT, [self.key(place, "stubs"), tickets])
             }
             Activity::ReadCounter(Mode::Native) => format!("GET {tickets}"),
-            Activity::ReadCounter(Mode::Call) => {
+            Activity::ReadCounter(Mode::RedisCall) => {
                 script_command("EVAL_RO", "return redis.call('get', KEYS[1])", [tickets])
             }
             Activity::ReadCounter(Mode::Script(place, _)) => {
@@ -231,15 +233,15 @@ impl KeyPrefixes {
             Activity::ScanForMovingKey(place) => {
                 format!("{} *baton{place}", script_command("EVAL", COUNT_KEYS_SCRIPT, [count]))
             }
-            Activity::SetExpiring(place, ms) => format!("SET {} 1 PX {ms}", loan(place)),
+            Activity::SetExpiring(place, ms) => format!("SET {} 1 PX {ms}", expiring_key(place)),
             Activity::Persist(place) => {
-                script_command("EVAL", PERSIST_SCRIPT, [count, loan(place)])
+                script_command("EVAL", PERSIST_SCRIPT, [count, expiring_key(place)])
             }
-            Activity::CheckPersisted(place, _) => format!("EXISTS {}", loan(place)),
+            Activity::CheckPersisted(place, _) => format!("EXISTS {}", expiring_key(place)),
         }
     }
 
-    /// Returns the key of `kind` in branch `place`. The branch index wraps around.
+    /// Returns the key with suffix `kind` in the bank branch (slot) with index `place`, which wraps around.
     fn key(&self, place: usize, kind: &str) -> String {
         format!("{}{kind}", self.0[place % BANK_BRANCHES.len()])
     }

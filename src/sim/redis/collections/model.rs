@@ -78,13 +78,13 @@ impl CollectionModel {
         }
     }
 
-    /// Applies a command whose reply contained the numbers `told`. On a mismatch, returns the expected numbers.
-    pub(super) fn apply(&mut self, command: &str, mut told: Vec<u64>) -> Result<(), Vec<u64>> {
+    /// Applies a command whose reply contained the numbers `actual`. On a mismatch, returns the expected numbers.
+    pub(super) fn apply(&mut self, command: &str, mut actual: Vec<u64>) -> Result<(), Vec<u64>> {
         let (name, rest) = command.split_once(' ').expect("it has a key");
         let numbers: Vec<u64> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
         match name {
-            "HGETALL" => told.as_chunks_mut::<2>().0.cold_sort(),
-            "SMEMBERS" => told.cold_sort(),
+            "HGETALL" => actual.as_chunks_mut::<2>().0.cold_sort(),
+            "SMEMBERS" => actual.cold_sort(),
             _ => {}
         }
         let expected = if name == "DEL" {
@@ -93,9 +93,9 @@ impl CollectionModel {
         } else if self.key.starts_with('l') {
             self.apply_to_list(name, &numbers)
         } else {
-            self.apply_to_map(name, if name == "SPOP" { &told } else { &numbers })
+            self.apply_to_map(name, if name == "SPOP" { &actual } else { &numbers })
         };
-        if told == expected { Ok(()) } else { Err(expected) }
+        if actual == expected { Ok(()) } else { Err(expected) }
     }
 
     fn apply_to_list(&mut self, name: &str, numbers: &[u64]) -> Vec<u64> {

@@ -37,7 +37,7 @@ impl Queue {
             let detail = format!("{lost:?}, by {} unanswered pops", self.unanswered_pops);
             return Err(("an element is lost", detail));
         }
-        let mut excuses = self.unanswered_pops - lost.len();
+        let mut spare_pops = self.unanswered_pops - lost.len();
         for (element, own) in &popped {
             let push = &self.pushes[element];
             let mut earlier = self.pops.iter().filter(|(_, pop)| pop.end < own.start);
@@ -48,7 +48,7 @@ impl Queue {
             });
             if let Some(pop) = overtaking {
                 let passed = || ("a pop passes over an element", format!("{element}, by {pop:?}"));
-                excuses = excuses.checked_sub(1).ok_or_else(passed)?;
+                spare_pops = spare_pops.checked_sub(1).ok_or_else(passed)?;
             }
         }
         Ok(())

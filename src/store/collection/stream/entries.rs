@@ -10,10 +10,10 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
+use super::field_names::{FieldNamesRef, NameResolver, PAGE_BYTES};
 use super::fields::{EntryFields, push_names, push_values};
 use super::group;
 use super::keys::{PACKABLE_ID_MS_END, PackedKey, entry_id_of, is_packed};
-use super::names::{FieldNamesRef, NameResolver, PAGE_BYTES};
 use super::records::{self, NAME_PAGES};
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
@@ -31,7 +31,7 @@ const BULK_REMOVE_MIN: usize = 256;
 
 /// The stream metadata that outlives removed entries.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Header {
+pub struct StreamHeader {
     /// The last generated ID. New entries must have higher IDs.
     pub last_id: StreamId,
     /// The highest ID that `XDEL` has removed.
@@ -68,24 +68,24 @@ impl<'a> EntryFinder<'a> {
     }
 
     fn find(&mut self, id: StreamId) -> Option<Item<'a>> {
-        let whole = id.to_bytes();
-        self.stream.charge_lookup_cost(&whole);
+        let full_id = id.to_bytes();
+        self.stream.charge_lookup_cost(&full_id);
         let tree = self.stream.tree().filter(|_| id.0 > 0)?;
         let packed = PackedKey::from_id(id)
             .and_then(|it| tree.get_with_hint(&mut self.search_hint, it.key()));
         packed.or_else(|| {
-            tree.get_with_hint(&mut self.search_hint, large::tree_key(Kind::Stream, &whole))
+            tree.get_with_hint(&mut self.search_hint, large::tree_key(Kind::Stream, &full_id))
         })
     }
 }
 
 impl Collection<'_> {
-    /// A stream's header; zeros if it has none yet.
-    pub fn header(&self) -> Header {
+    /// Returns the stream's header, or an all-zero header if it has none yet.
+    pub fn header(&self) -> StreamHeader {
         let name = StreamId::ZERO.to_bytes();
         let first = self.tree().and_then(Tree::first).filter(|it| it.name == name);
         let value = first.map(|it| it.value).inspect(|_| self.charge_lookup_cost(&name));
-        value.or_else(|| self.get(&name)).map_or_else(Header::default, |bytes| Header {
+        value.or_else(|| self.get(&name)).map_or_else(StreamHeader::default, |bytes| StreamHeader {
             last_id: StreamId::from_bytes(bytes),
             max_deleted_id: StreamId::from_bytes(&bytes[ID_BYTES..]),
             removed: bytes[SHORT_HEADER_BYTES..].try_into().map_or(0, u64::from_le_bytes),
@@ -93,7 +93,7 @@ impl Collection<'_> {
     }
 
     /// Adds or replaces a stream's header.
-    pub fn set_header(&mut self, Header { last_id, max_deleted_id, removed }: Header) {
+    pub fn set_header(&mut self, StreamHeader { last_id, max_deleted_id, removed }: StreamHeader) {
         let mut bytes = [0; LONG_HEADER_BYTES];
         bytes[..SHORT_HEADER_BYTES]
             .copy_from_slice([last_id.to_bytes(), max_deleted_id.to_bytes()].as_flattened());
@@ -147,50 +147,50 @@ impl Collection<'_> {
         let mut names = NameResolver::new(self);
         let packed = items.items(0..items.len()).inspect(|_| meter::tick(4));
         packed.filter(|it| is_packed(it.name)).fold(self.size(), |sum, item| {
-            let texts = names.fields(item.value).pairs().flatten().inspect(|_| meter::tick(1));
-            sum + ID_BYTES + EntryFields::unpacked_size_of(texts) - item.size()
+            let strings = names.fields(item.value).pairs().flatten().inspect(|_| meter::tick(1));
+            sum + ID_BYTES + EntryFields::unpacked_size_of(strings) - item.size()
         })
     }
 
-    /// Appends an entry. `texts` alternates field names and values. The caller must update the header.
-    pub fn add_entry(&mut self, id: StreamId, texts: &[&[u8]], rules: Rules) {
+    /// Appends an entry. `strings` alternates field names and values. The caller must update the header.
+    pub fn add_entry(&mut self, id: StreamId, strings: &[&[u8]], rules: Rules) {
         // A transaction can copy a packed stream to a group that has not adopted cluster version 6 yet.
         let is_wanted = rules.packs_streams() || self.last_entry_is_packed();
         let Some(short) = PackedKey::from_id(id).filter(|_| is_wanted) else {
-            self.put(&id.to_bytes(), &call_of(texts));
+            self.put(&id.to_bytes(), &call_of(strings));
             return;
         };
-        let mut value = Vec::with_capacity(EntryFields::unpacked_size_of(texts.iter().copied()));
-        push_names(&mut value, texts);
-        meter::charge_bytes(texts.len() as u64, value.len());
-        let (place, has_closed_page) = self.intern_names(&value);
-        value.truncate(if place.offset == 0 { value.len() } else { 0 });
+        let mut value = Vec::with_capacity(EntryFields::unpacked_size_of(strings.iter().copied()));
+        push_names(&mut value, strings);
+        meter::charge_bytes(strings.len() as u64, value.len());
+        let (names_ref, has_closed_page) = self.intern_names(&value);
+        value.truncate(if names_ref.offset == 0 { value.len() } else { 0 });
         let own_names = value.len();
-        place.encode(&mut value);
+        names_ref.encode(&mut value);
         value.rotate_left(own_names);
-        push_values(&mut value, texts);
+        push_values(&mut value, strings);
         let (order, name) = short.key();
         self.is_changed = true;
         self.make_large().put(Item { order, name, value: &value });
         if has_closed_page {
-            self.remove_pages_before(|stream| stream.end_of_entries() - 1);
+            self.prune_name_pages(|stream| stream.end_of_entries() - 1);
         }
     }
 
-    /// Removes the entry with this ID; returns whether it was there. The header is left to the caller.
+    /// Removes the entry with this ID, and returns whether it existed. The caller must update the stream's header.
     pub fn remove_entry(&mut self, id: StreamId) -> bool {
-        let was_there = match PackedKey::from_id(id).filter(|it| self.item(it).is_some()) {
+        let existed = match PackedKey::from_id(id).filter(|it| self.item(it).is_some()) {
             Some(short) => self.make_large().remove(short.key()),
             None => id != StreamId::ZERO && self.remove(&id.to_bytes()),
         };
-        if was_there {
+        if existed {
             self.is_changed = true;
-            self.remove_pages_before(|stream| stream.rank_at_or_after(id));
+            self.prune_name_pages(|stream| stream.rank_at_or_after(id));
         }
-        was_there
+        existed
     }
 
-    /// Removes the entries of these ranks. The header is left to the caller.
+    /// Removes the stream entries at these positions. The caller must update the stream's header.
     pub fn remove_entries(&mut self, ranks: Range<usize>, rules: Rules) {
         match ranks.len() {
             0 => return,
@@ -201,7 +201,7 @@ impl Collection<'_> {
             }
             _ => self.remove_range(ranks.clone()),
         }
-        self.remove_pages_before(|_| ranks.start);
+        self.prune_name_pages(|_| ranks.start);
     }
 
     /// Returns the range of tree positions that hold the stream's entries.
@@ -216,7 +216,7 @@ impl Collection<'_> {
 
     /// The rank of the first entry with this ID or a higher one.
     pub fn rank_at_or_after(&self, id: StreamId) -> usize {
-        let (whole, [ms, sequence]) = (id.max(StreamId(1)).to_bytes(), id.parts());
+        let (full_id, [ms, sequence]) = (id.max(StreamId(1)).to_bytes(), id.parts());
         // Search by the packed key, unless the sequence is 0 or the ID lies among unpacked entries. Those need the full ID.
         let short = PackedKey::from_id(id).filter(|_| sequence > 0 && id.0 > 1).zip(self.tree());
         let behind_plain = short.and_then(|(short, items)| {
@@ -226,10 +226,10 @@ impl Collection<'_> {
         });
         match behind_plain {
             Some(rank) => {
-                self.charge_lookup_cost(&whole);
+                self.charge_lookup_cost(&full_id);
                 rank
             }
-            None => self.rank_of((ms, &whole)),
+            None => self.rank_of((ms, &full_id)),
         }
     }
 
@@ -241,7 +241,7 @@ impl Collection<'_> {
         }
     }
 
-    /// Returns the rank after the last entry. Not metered, to match versions in which this was simply the length.
+    /// Returns the position after the last entry. Charges no CPU cost, because older versions charged none.
     pub fn end_of_entries(&self) -> usize {
         let first_record = large::tree_key(Kind::Stream, records::GROUP_DIRECTORY.prefix());
         self.tree().map_or(0, |items| items.rank(first_record))
@@ -280,8 +280,8 @@ impl Collection<'_> {
     }
 
     /// Removes the field-name pages left unused between the element at `rank_in` and its predecessor.
-    fn remove_pages_before(&mut self, rank_in: impl FnOnce(&Self) -> usize) {
-        let newest = self.newest_page();
+    fn prune_name_pages(&mut self, rank_in: impl FnOnce(&Self) -> usize) {
+        let newest = self.newest_name_page();
         let Some(items) = self.tree().filter(|_| newest > 0) else { return };
         // Unpacked entries sort either before all packed entries, or after them, next to the metadata records.
         let rank = rank_in(self);
@@ -290,9 +290,9 @@ impl Collection<'_> {
             PACKABLE_ID_MS_END.. => Some(newest),
             _ => None,
         };
-        let [before, behind] = [rank.wrapping_sub(1), rank]
+        let [before, after] = [rank.wrapping_sub(1), rank]
             .map(|rank| (rank < items.len()).then(|| items.at(rank)).and_then(page_of));
-        self.remove_pages(before.map_or(0, |it| it.saturating_add(1))..behind.unwrap_or(0));
+        self.remove_name_pages(before.map_or(0, |it| it.saturating_add(1))..after.unwrap_or(0));
     }
 }
 
@@ -321,7 +321,7 @@ pub(crate) fn is_valid_item(item: Item<'_>) -> bool {
         _ if name.starts_with(NAME_PAGES.prefix()) && value.len() > PAGE_BYTES => false,
         _ if name.len() != ID_BYTES => records::is_record_name(name) && value.len() <= VALUE_MAX,
         StreamId::ZERO => matches!(value.len(), SHORT_HEADER_BYTES | LONG_HEADER_BYTES),
-        _ => arguments_of(value).is_some_and(|texts| texts.len() % 2 == 0),
+        _ => arguments_of(value).is_some_and(|strings| strings.len() % 2 == 0),
     }
 }
 

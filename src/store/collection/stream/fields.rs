@@ -1,7 +1,7 @@
 //! The fields of an entry, in its two stored forms.
 //!
 //! A *plain* entry encodes them like a call's arguments. A *packed* one, from cluster version 6 on, holds only its
-//! values, and says where its names are (`names`). A restore can load any bytes, so any bytes decode to at least one
+//! values, and says where its names are (`field_names`). A restore can load any bytes, so any bytes decode to at least one
 //! field.
 
 use std::borrow::Cow;
@@ -25,8 +25,8 @@ pub struct EntryFields<'a> {
 
 impl<'a> EntryFields<'a> {
     /// Returns the unpacked size of these names and values, which size limits are checked against.
-    pub fn unpacked_size_of<'t>(texts: impl IntoIterator<Item = &'t [u8]>) -> usize {
-        texts.into_iter().map(|text| LENGTH_BYTES + text.len()).sum()
+    pub fn unpacked_size_of<'t>(strings: impl IntoIterator<Item = &'t [u8]>) -> usize {
+        strings.into_iter().map(|text| LENGTH_BYTES + text.len()).sum()
     }
 
     pub(super) const fn from_unpacked(bytes: &'a [u8]) -> Self {
@@ -86,15 +86,15 @@ impl<'a> EntryFields<'a> {
     }
 }
 
-/// Appends the count and the names of `texts`, which are names and values in turn.
-pub(super) fn push_names(out: &mut Vec<u8>, texts: &[&[u8]]) {
-    push_varint(out, texts.len() as u64 / 2);
-    texts.iter().step_by(2).for_each(|name| push_string(out, name));
+/// Appends the count and the names of `strings`, which are names and values in turn.
+pub(super) fn push_names(out: &mut Vec<u8>, strings: &[&[u8]]) {
+    push_varint(out, strings.len() as u64 / 2);
+    strings.iter().step_by(2).for_each(|name| push_string(out, name));
 }
 
-/// Appends the values in `texts`, which alternates names and values.
-pub(super) fn push_values(out: &mut Vec<u8>, texts: &[&[u8]]) {
-    let Some((last, others)) = texts.split_last() else { return };
+/// Appends the values in `strings`, which alternates names and values.
+pub(super) fn push_values(out: &mut Vec<u8>, strings: &[&[u8]]) {
+    let Some((last, others)) = strings.split_last() else { return };
     others.iter().skip(1).step_by(2).for_each(|value| push_string(out, value));
     meter::append_with_yields(out, last);
 }

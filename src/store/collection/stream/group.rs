@@ -1,7 +1,7 @@
 //! A stream's consumer groups, and their consumers.
 //!
-//! Both are found by name, and are known by a number everywhere else: a name is stored once or twice, however many
-//! entries are pending.
+//! Both are looked up by name, but other records refer to them by number. So a name is stored once or twice, however
+//! many entries are pending.
 
 use sunstar_base::Rules;
 use sunstar_rdb::StreamId;
@@ -117,7 +117,7 @@ impl Collection<'_> {
     /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8], group: &Group) {
         let [first, last] =
-            [Tag::NameDirectory, Tag::Last].map(|it| group.section(it).rank_range(self));
+            [Tag::NameDirectory, Tag::MaxSummary].map(|it| group.section(it).rank_range(self));
         self.remove_range(first.start..last.end);
         GROUP_DIRECTORY.remove(self, name);
         self.lower_trim_frontier(StreamId::ZERO);

@@ -9,10 +9,10 @@ use sunstar_rdb::StreamId;
 
 use crate::tree::{Item, Key};
 
-/// A packed entry's name starts with this value plus the number of sequence bytes that follow.
+/// The base of a packed stream entry's first name byte. The number of sequence bytes that follow is added to it.
 const SHORT_NAME_TAG: u8 = 0xF0;
 
-/// Entries from this millisecond on are never packed, because their full IDs sort after packed names.
+/// The lowest ID millisecond at which stream entries are never packed, as their full IDs sort after packed names.
 pub(super) const PACKABLE_ID_MS_END: u64 = (SHORT_NAME_TAG as u64) << 56;
 
 pub(super) struct PackedKey {

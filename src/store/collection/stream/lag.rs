@@ -1,11 +1,11 @@
-//! How many entries a group has read, and how many it has yet to read.
+//! Computes a consumer group's read count and lag.
 //!
 //! The lag could always be computed from ranks. But Redis derives both from counters, and reports null where a deleted
 //! entry makes those unreliable. Monitors and clients' tests expect the same numbers, so these are Redis 8's rules.
 
 use sunstar_rdb::StreamId;
 
-use super::entries::Header;
+use super::entries::StreamHeader;
 use super::group::Group;
 use crate::collection::value::Collection;
 
@@ -13,7 +13,7 @@ use crate::collection::value::Collection;
 #[derive(Clone, Copy, Debug)]
 pub struct LagCounters {
     /// The stream's header.
-    pub header: Header,
+    pub header: StreamHeader,
     /// The ID of the stream's first entry, or zero if it has none.
     pub first_id: StreamId,
     /// The number of entries in the stream.
@@ -62,7 +62,7 @@ impl LagCounters {
 
     /// Returns the number of entries ever added up to `id`, which is known only at the ends of a non-empty stream.
     fn entries_added_up_to(&self, id: StreamId) -> Option<u64> {
-        let Header { last_id, max_deleted_id, removed } = self.header;
+        let StreamHeader { last_id, max_deleted_id, removed } = self.header;
         match id {
             _ if id != StreamId::ZERO && id < max_deleted_id => None,
             _ if id == last_id => Some(self.entries_added()),

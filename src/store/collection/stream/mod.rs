@@ -8,27 +8,27 @@
 //! All of these are elements of one tree. So whatever hashes, undoes, shares, moves or frees a collection does so with
 //! the groups too, and a stream without groups has nothing but its header, its entries and their names.
 
-mod acknowledged;
+mod deferred_acks;
 mod entries;
+mod field_names;
 mod fields;
 mod group;
 mod keys;
 mod lag;
-mod names;
 mod pending;
-mod protection;
 mod rdb;
 mod records;
 mod rows;
 mod summaries;
+mod trim_frontier;
 
-pub use self::entries::{EntryFinder, Header, StreamEntry};
+pub use self::entries::{EntryFinder, StreamEntry, StreamHeader};
 pub(super) use self::entries::{is_entry, is_valid_item, needs_consumer_groups, needs_version_6};
 pub use self::fields::EntryFields;
 pub use self::group::{Consumer, ConsumerId, Group};
 pub(super) use self::keys::is_packed;
 pub use self::lag::LagCounters;
-pub use self::pending::{Delivery, Update};
+pub use self::pending::{Delivery, PendingUpdate};
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The entries that a group has delivered, and that nobody has acknowledged yet.
+//! A consumer group's pending entries: delivered, but not yet acknowledged.
 //!
 //! **Invariant:** the table by ID is authoritative, except for the IDs in [`DeferredAcks`]. The table by consumer, the
 //! counts, and the table by time if the group has one, are derived from it, because one function changes them all.
@@ -6,7 +6,7 @@
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::acknowledged::{DEFERRED_ACKS_MAX, DeferredAcks};
+use super::deferred_acks::{DEFERRED_ACKS_MAX, DeferredAcks};
 use super::group::{ConsumerId, Group, TableLayout};
 use super::records::{Tag, varints};
 use super::rows::{AgeSummary, DeliveryAge, RowTable};
@@ -35,7 +35,7 @@ pub struct Delivery {
 
 /// A change to an entry's pending state in a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Update {
+pub enum PendingUpdate {
     /// Leaves the entry's pending state unchanged.
     Keep,
     /// Makes the entry pending, ordered after all others with the same delivery time.
@@ -51,7 +51,7 @@ type PendingRow = [u64; 6];
 type RowChanges<const N: usize> = Vec<([u64; N], bool)>;
 
 /// A callback that chooses the update for an entry ID, given its current delivery.
-type UpdateFn<'a> = &'a mut dyn FnMut(&Collection<'_>, StreamId, Option<Delivery>) -> Update;
+type UpdateFn<'a> = &'a mut dyn FnMut(&Collection<'_>, StreamId, Option<Delivery>) -> PendingUpdate;
 
 /// Queries on pending entries.
 impl Group {
@@ -86,13 +86,13 @@ impl Group {
             }
             (None, Some(time_ms)) => Box::new(self.deliveries_in(
                 stream,
-                self.id_table().idle_since(stream, [ms, sequence], time_ms),
+                self.id_table().rows_idle_since(stream, [ms, sequence], time_ms),
             )),
             (Some(owner), Some(time_ms)) => {
                 let start = [owner.0, ms, sequence];
-                let rows = self.timed_consumer_table().idle_since(stream, start, time_ms);
-                let its = rows.take_while(move |row| row[0] == owner.0);
-                Box::new(its.map(|row| StreamId::new(row[1], row[2])).filter_map(with_delivery))
+                let rows = self.timed_consumer_table().rows_idle_since(stream, start, time_ms);
+                let owned = rows.take_while(move |row| row[0] == owner.0);
+                Box::new(owned.map(|row| StreamId::new(row[1], row[2])).filter_map(with_delivery))
             }
         }
     }
@@ -114,8 +114,8 @@ impl Group {
     ) -> impl Iterator<Item = StreamId> + use<'a> {
         let ([ms, sequence], acknowledged) = (first.parts(), self.deferred_acks(stream));
         let rows = self.consumer_rows_from(stream, [owner.0, ms, sequence]);
-        let ids = rows.map_while(move |[its, ms, sequence]| {
-            (its == owner.0).then(|| StreamId::new(ms, sequence))
+        let ids = rows.map_while(move |[row_owner, ms, sequence]| {
+            (row_owner == owner.0).then(|| StreamId::new(ms, sequence))
         });
         ids.filter(move |&id| !acknowledged.contains(id))
     }
@@ -125,11 +125,11 @@ impl Group {
         self,
         stream: &'a Collection<'a>,
     ) -> impl Iterator<Item = (ConsumerId, u64)> + use<'a> {
-        let behind = move |owner: &ConsumerId| {
+        let next_owner = move |owner: &ConsumerId| {
             let first = self.consumer_rows_from(stream, [owner.0.checked_add(1)?, 0, 0]).next()?;
             Some(ConsumerId(first[0]))
         };
-        let owners = std::iter::successors(behind(&ConsumerId::UNOWNED), behind);
+        let owners = std::iter::successors(next_owner(&ConsumerId::UNOWNED), next_owner);
         owners.map(move |it| (it, self.owned_count(stream, it))).filter(|it| it.1 > 0)
     }
 
@@ -259,7 +259,7 @@ impl Group {
         let mut count = 0;
         self.update(stream, ids, &mut |_, _, old| {
             count += usize::from(old.is_some());
-            Update::Remove
+            PendingUpdate::Remove
         });
         count
     }
@@ -271,7 +271,7 @@ impl Group {
             (acknowledged.ids().collect(), acknowledged.without_acks());
         if !ids.is_empty() {
             self.section(Tag::Acknowledged).put(stream, &[], &emptied.encode_with_acks(&[]));
-            self.change_rows(stream, &ids, &mut |_, _, _| Update::Remove);
+            self.change_rows(stream, &ids, &mut |_, _, _| PendingUpdate::Remove);
         }
     }
 
@@ -337,9 +337,9 @@ impl Group {
             for &id in batch {
                 let old = cursor.seek(stream, id.parts());
                 let new = match decide(stream, id, old.map(delivery_of_row)) {
-                    Update::Set(delivery) => Some(self.next_row(id, delivery)),
-                    Update::Remove if old.is_some() => None,
-                    Update::Remove | Update::Keep => continue,
+                    PendingUpdate::Set(delivery) => Some(self.new_pending_row(id, delivery)),
+                    PendingUpdate::Remove if old.is_some() => None,
+                    PendingUpdate::Remove | PendingUpdate::Keep => continue,
                 };
                 cursor.set(stream, new);
                 removed.extend(new.is_none().then_some(id));
@@ -375,7 +375,7 @@ impl Group {
         }
     }
 
-    const fn next_row(
+    const fn new_pending_row(
         &mut self,
         id: StreamId,
         Delivery { owner, time_ms, count }: Delivery,

@@ -3,15 +3,15 @@
 use sunstar_base::Rules;
 use sunstar_rdb::{self as rdb, ConsumerGroup, PendingEntry, StreamId, StreamState};
 
-use super::entries::Header;
+use super::entries::StreamHeader;
 use super::group::{Consumer, ConsumerId, Group};
-use super::pending::{Delivery, Update};
+use super::pending::{Delivery, PendingUpdate};
 use crate::collection::value::Collection;
 
 impl Collection<'_> {
     /// Returns the stream's counters and consumer groups: everything but its entries and last ID.
     pub(crate) fn stream_state(&self) -> StreamState {
-        let Header { max_deleted_id: deleted, removed, .. } = self.header();
+        let StreamHeader { max_deleted_id: deleted, removed, .. } = self.header();
         let groups = self.groups().map(|(name, group)| self.export_group(name, &group)).collect();
         StreamState { max_deleted_id: deleted, removed_count: removed, groups }
     }
@@ -46,7 +46,7 @@ impl Collection<'_> {
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
         let (max_deleted_id, removed) = (state.max_deleted_id, state.removed_count);
-        self.set_header(Header { max_deleted_id, removed, ..self.header() });
+        self.set_header(StreamHeader { max_deleted_id, removed, ..self.header() });
         state.groups.iter().try_for_each(|group| {
             self.import_group(group, rules);
             check(self)
@@ -70,11 +70,12 @@ impl Collection<'_> {
                 count,
             },
         );
-        group
-            .update(self, &ids, &mut |_, _, _| deliveries.next().map_or(Update::Keep, Update::Set));
+        group.update(self, &ids, &mut |_, _, _| {
+            deliveries.next().map_or(PendingUpdate::Keep, PendingUpdate::Set)
+        });
         // Re-add the unowned pending entries, to restore the order in which `XNACK` released them.
         group.update(self, &source.unowned_pending, &mut |_, _, old| {
-            old.map_or(Update::Keep, Update::Set)
+            old.map_or(PendingUpdate::Keep, PendingUpdate::Set)
         });
         self.put_group(&source.name, &group);
     }

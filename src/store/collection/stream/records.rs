@@ -27,7 +27,7 @@ pub(super) const TRIM_CANDIDATES: RecordSection = RecordSection::with_raw_type(0
 /// The type of a consumer group's metadata record.
 #[derive(Clone, Copy)]
 pub(super) enum Tag {
-    /// Consumers by name.
+    /// The records that map consumer names to consumers.
     NameDirectory = 0,
     /// Consumer names by consumer ID.
     ConsumerNames = 1,
@@ -43,7 +43,7 @@ pub(super) enum Tag {
     /// The first level of the age summary of pending entries by ID. Higher levels use the following even numbers.
     ByIdSummary = 8,
     /// The highest type number that a summary level may use.
-    Last = 254,
+    MaxSummary = 254,
 }
 
 /// The contiguous, key-sorted records of one consumer group and record type.
@@ -67,7 +67,7 @@ impl RecordSection {
     /// Returns the section that stores this table's next summary level. Levels grow only logarithmically with the
     /// writes, so their record type numbers do not run out.
     pub(super) fn summary_section(mut self) -> Option<Self> {
-        let topic = self.0[TYPE_OFFSET].checked_add(2).filter(|&it| it <= Tag::Last as u8)?;
+        let topic = self.0[TYPE_OFFSET].checked_add(2).filter(|&it| it <= Tag::MaxSummary as u8)?;
         self.0[TYPE_OFFSET] = topic;
         Some(self)
     }

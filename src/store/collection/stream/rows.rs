@@ -28,7 +28,7 @@ const ROW_CPU_COST: u64 = 4;
 /// The key column value of a table's last (*open*) block. It is the maximum, so that block takes all later rows.
 pub(super) const MAX_KEY: u64 = u64::MAX;
 
-/// Rows of `N` numbers, of which the first `K` are a unique key.
+/// A sorted table of stream metadata. Each row has `N` numbers, of which the first `K` form a unique key.
 #[derive(Clone, Copy)]
 pub(super) struct RowTable<const K: usize, const N: usize> {
     pub(super) section: RecordSection,
@@ -47,7 +47,7 @@ pub(super) struct AgeSummary<const N: usize> {
 }
 
 /// A cursor for updating rows. While the keys ascend, each block is read and written only once.
-pub(super) struct Cursor<const K: usize, const N: usize> {
+pub(super) struct RowCursor<const K: usize, const N: usize> {
     table: RowTable<K, N>,
     block: Option<RowBlock<K, N>>,
 }
@@ -101,8 +101,8 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         rows_in(self.section.get(stream, key.as_flattened()).unwrap_or_default())
     }
 
-    pub(super) const fn cursor(self) -> Cursor<K, N> {
-        Cursor { table: self, block: None }
+    pub(super) const fn cursor(self) -> RowCursor<K, N> {
+        RowCursor { table: self, block: None }
     }
 
     fn load_block(self, stream: &Collection<'_>, key: [u64; K]) -> RowBlock<K, N> {
@@ -145,7 +145,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
     }
 }
 
-impl<const K: usize, const N: usize> Cursor<K, N> {
+impl<const K: usize, const N: usize> RowCursor<K, N> {
     /// Moves the cursor to `key`, and returns its row if it exists.
     pub(super) fn seek(&mut self, stream: &mut Collection<'_>, key: [u64; K]) -> Option<[u64; N]> {
         if self.block.as_ref().is_some_and(|it| key < it.seek_key || key > it.upper) {
@@ -154,7 +154,7 @@ impl<const K: usize, const N: usize> Cursor<K, N> {
         self.block.get_or_insert_with(|| self.table.load_block(stream, key)).seek(key)
     }
 
-    /// Sets or removes the row of the key that was just sought.
+    /// Sets or removes the row at the key of the preceding `seek`.
     pub(super) fn set(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
         let (table, block) = (self.table, self.block.as_mut().expect("a key was sought"));
         if table.age_summary.is_some() && !block.age_stale && block.upper != [MAX_KEY; K] {

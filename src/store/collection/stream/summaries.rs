@@ -33,14 +33,14 @@ impl SummaryTable {
 
 impl<const K: usize, const N: usize> RowTable<K, N> {
     /// Returns the rows from `key` on that were delivered at or before `time_ms`.
-    pub(super) fn idle_since<'a>(
+    pub(super) fn rows_idle_since<'a>(
         self,
         stream: &'a Collection<'a>,
         key: [u64; K],
         time_ms: u64,
     ) -> RowIter<'a, N> {
         let closed =
-            self.summary_table(stream).map(|it| it.idle_since(stream, pad_key(key), time_ms));
+            self.summary_table(stream).map(|it| it.rows_idle_since(stream, pad_key(key), time_ms));
         let (bounds, mut last) = (closed.into_iter().flatten().map(block_bound), None);
         // Skip repeated blocks, which a malformed restored summary may contain at every level.
         let bounds = bounds.chain([[MAX_KEY; K]]).filter(move |&bound| {
@@ -52,7 +52,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         Box::new(rows.filter(move |row| row[..K] >= key[..] && self.row_age(row)[0] <= time_ms))
     }
 
-    /// The rows from `key` on, oldest first.
+    /// Returns the rows from `key` on, ordered by delivery time, oldest first.
     pub(super) fn rows_by_age<'a>(
         self,
         stream: &'a Collection<'a>,

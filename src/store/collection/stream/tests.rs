@@ -8,7 +8,7 @@ use sunstar_rdb::StreamId;
 
 use super::keys::{PACKABLE_ID_MS_END, PackedKey};
 use super::records::{NAME_PAGES, RecordSection, TRIM_CANDIDATES, Tag};
-use super::{ConsumerId, Delivery, Group, Header, Update};
+use super::{ConsumerId, Delivery, Group, PendingUpdate, StreamHeader};
 use crate::collection::{Collection, DiffCursor, Format, Kind, SavedItems, UndoLog};
 use crate::tree::Item;
 
@@ -17,7 +17,7 @@ const V6_RULES: Rules = ClusterVersion::SIXTH.rules();
 
 fn stream_with_group(rules: Rules) -> (Collection<'static>, Group) {
     let mut stream = Collection::new(Kind::Stream);
-    stream.set_header(Header::default());
+    stream.set_header(StreamHeader::default());
     let group = stream.add_group(b"g", (StreamId(1), None), rules);
     (stream, group)
 }
@@ -33,13 +33,17 @@ fn random_ids(random: &mut Rng) -> Vec<StreamId> {
     ids
 }
 
-fn random_update(random: &mut Rng, removals: u8) -> Update {
+fn random_update(random: &mut Rng, removals: u8) -> PendingUpdate {
     let owner = ConsumerId(random.u64(..40).div_ceil(13));
     let time_ms = if owner == ConsumerId::UNOWNED { 0 } else { random.u64(..200) << 30 };
     match random.u8(..10) {
-        0 => Update::Keep,
-        draw if draw <= removals => Update::Remove,
-        _ => Update::Set(Delivery { owner, time_ms, count: random.u64(..) >> random.u32(..64) }),
+        0 => PendingUpdate::Keep,
+        draw if draw <= removals => PendingUpdate::Remove,
+        _ => PendingUpdate::Set(Delivery {
+            owner,
+            time_ms,
+            count: random.u64(..) >> random.u32(..64),
+        }),
     }
 }
 
@@ -55,8 +59,8 @@ fn compare_pending(stream: &Collection<'_>, group: Group, model: &PendingModel, 
     let (first, owner) = (StreamId::new(random.u64(..9), 3), ConsumerId(random.u64(..4)));
     let later = || model.range(first..).map(|(&id, it)| (id, it.0));
     assert!(group.pending_from_id(stream, first).eq(later()));
-    let its = later().filter(|it| it.1.owner == owner).map(|it| it.0);
-    assert!(group.pending_ids(stream, owner, first).eq(its));
+    let owned = later().filter(|it| it.1.owner == owner).map(|it| it.0);
+    assert!(group.pending_ids(stream, owner, first).eq(owned));
     assert_eq!(group.pending_count(stream), model.len() as u64);
     assert_eq!(group.last_pending(stream), model.keys().next_back().copied());
     let count = |owner| model.values().filter(|it| it.0.owner == owner).count() as u64;
@@ -66,8 +70,8 @@ fn compare_pending(stream: &Collection<'_>, group: Group, model: &PendingModel, 
     for owner in [None, Some(owner)] {
         let is_old = |it: &(StreamId, Delivery)| it.1.time_ms <= time_ms;
         let found = group.filter_pending(stream, owner, first, Some(time_ms));
-        let its = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
-        assert!(found.filter(is_old).eq(its.filter(is_old)));
+        let owned = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
+        assert!(found.filter(is_old).eq(owned.filter(is_old)));
     }
     if group.is_sorted_by_time() {
         let by_time: BTreeMap<_, _> = model
@@ -93,9 +97,9 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
                 let update = random_update(random, if round < 80 { 2 } else { 9 });
                 serial += 1;
                 match update {
-                    Update::Keep => {}
-                    Update::Set(delivery) => _ = model.insert(id, (delivery, serial)),
-                    Update::Remove => _ = model.remove(&id),
+                    PendingUpdate::Keep => {}
+                    PendingUpdate::Set(delivery) => _ = model.insert(id, (delivery, serial)),
+                    PendingUpdate::Remove => _ = model.remove(&id),
                 }
                 update
             });
@@ -127,7 +131,7 @@ fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
         for (batch, number) in ids.chunks(5).zip(0..) {
             let delivery =
                 Delivery { owner: ConsumerId(number % 10), time_ms: (1 << 40) + number, count: 1 };
-            group.update(&mut stream, batch, &mut |_, _, _| Update::Set(delivery));
+            group.update(&mut stream, batch, &mut |_, _, _| PendingUpdate::Set(delivery));
         }
         assert!(stream.memory_cost().actual < 25 * 10_000, "{:?}", stream.memory_cost());
         assert_eq!(group.acknowledge(&mut stream, &ids), 10_000);
@@ -163,7 +167,7 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
     for (seed, first_ms) in (0..6).zip([0, 1 << 60, PACKABLE_ID_MS_END - 9].into_iter().cycle()) {
         println!("seed {seed}");
         let (mut stream, random) = (Collection::new(Kind::Stream), &mut Rng::with_seed(seed));
-        stream.set_header(Header::default());
+        stream.set_header(StreamHeader::default());
         let (mut model, mut ids) = (Entries::new(), vec![StreamId::new(first_ms, 0)]);
         for round in 0..600 {
             let last = ids[ids.len() - 1];
@@ -171,9 +175,9 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
                 0 => StreamId::new(last.parts()[0] + 1, 0),
                 _ => StreamId(last.0 + (1 << (random.u32(..56) >> random.u8(..6)))),
             };
-            let (texts, rules) = (random_fields(random), [V5_RULES, V6_RULES][round / 20 % 2]);
-            stream.add_entry(id, &texts.iter().map(Vec::as_slice).collect::<Vec<_>>(), rules);
-            model.insert(id, texts);
+            let (strings, rules) = (random_fields(random), [V5_RULES, V6_RULES][round / 20 % 2]);
+            stream.add_entry(id, &strings.iter().map(Vec::as_slice).collect::<Vec<_>>(), rules);
+            model.insert(id, strings);
             ids.push(id);
             let probe = StreamId(ids[random.usize(..ids.len())].0 + random.u128(..8) / 7);
             if round % 100 == 99 {
@@ -187,7 +191,7 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
                 compare_entries(&stream, &model, ids[random.usize(..ids.len())]);
             }
         }
-        assert!(stream.newest_page() > 1);
+        assert!(stream.newest_name_page() > 1);
         let mut left: Vec<_> = model.into_keys().collect();
         random.shuffle(&mut left);
         assert!(left.into_iter().all(|id| stream.remove_entry(id)));
@@ -201,8 +205,8 @@ fn field_names_are_shared_and_unique_names_cost_little() {
         let mut stream = Collection::new(Kind::Stream);
         for number in 1..=10_000 {
             let name = format!("sensor{}", number % sets);
-            let texts = [name.as_bytes(), b"57", b"temperature", b"21.5", b"humidity", b"55"];
-            stream.add_entry(StreamId((1 << 104) + number * step), &texts, rules);
+            let strings = [name.as_bytes(), b"57", b"temperature", b"21.5", b"humidity", b"55"];
+            stream.add_entry(StreamId((1 << 104) + number * step), &strings, rules);
         }
         stream.memory_cost().actual / 10_000
     };
@@ -222,15 +226,15 @@ fn field_names_are_shared_and_unique_names_cost_little() {
 fn a_part_with_a_malformed_packed_key_is_rejected() {
     let mut stream = Collection::new(Kind::Stream);
     stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], V6_RULES);
-    let (form, part, _) = stream.make_large().encode_part(None, DiffCursor::default(), 1_000);
+    let (format, part, _) = stream.make_large().encode_part(None, DiffCursor::default(), 1_000);
     assert_eq!(part[..15], *b"\x07\x07\0\0\0\0\0\0\0\x02\xF1\x09\x02\x01v");
-    assert!(form.needs_version_6(&part[..15]) && form.needs_version_6(&part[15..]));
-    assert_eq!(Format::validate(form.flags(), &part), Some(form));
+    assert!(format.needs_version_6(&part[..15]) && format.needs_version_6(&part[15..]));
+    assert_eq!(Format::validate(format.flags(), &part), Some(format));
     // Corrupt in turn the change tag, the milliseconds, the sequence number's length and its leading byte.
     for (at, byte) in [(0, 1), (8, 0xF0), (10, 0xF2), (10, 1), (11, 0)] {
         let mut changed = part.clone();
         changed[at] = byte;
-        assert_eq!(Format::validate(form.flags(), &changed), None, "byte {at}");
+        assert_eq!(Format::validate(format.flags(), &changed), None, "byte {at}");
     }
 }
 
@@ -241,8 +245,8 @@ fn malformed_records_and_entries_cause_no_panic() {
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
         let topics = [Tag::NameDirectory, Tag::PendingCounts, Tag::ById, Tag::ByConsumer];
-        let further = [Tag::Acknowledged, Tag::ByConsumerWithTime, Tag::ByIdSummary];
-        let sections = topics.into_iter().chain(further).map(|it| RecordSection::new(1, it));
+        let extra_tags = [Tag::Acknowledged, Tag::ByConsumerWithTime, Tag::ByIdSummary];
+        let sections = topics.into_iter().chain(extra_tags).map(|it| RecordSection::new(1, it));
         for section in sections.chain([NAME_PAGES, TRIM_CANDIDATES]).flat_map(|it| [it; 2]) {
             section.put(&mut stream, &random_bytes(random, 40), &random_bytes(random, 400));
         }
@@ -279,11 +283,11 @@ fn a_short_trim_is_charged_and_undone_like_single_removals() {
                 (stream.make_large(), sunstar_meter::total_work_used(), 1 + step);
             large.begin_undo_log(UndoLog::new(0, SavedItems::default(), V6_RULES, None));
             (0..count / step).for_each(|_| large.remove_range(1..end));
-            let trail = large.take_undo_log().unwrap();
+            let log = large.take_undo_log().unwrap();
             let work = sunstar_meter::total_work_used() - start;
-            let effect = (work, trail.bytes(), large.hash(), large.size());
+            let effect = (work, log.bytes(), large.hash(), large.size());
             assert_eq!(large.recomputed_hash(), large.hash());
-            large.undo(*trail);
+            large.undo(*log);
             assert_eq!([large.hash(), large.recomputed_hash()], [whole; 2]);
             effect
         });

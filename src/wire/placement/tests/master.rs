@@ -40,8 +40,8 @@ fn sample_master() -> Master {
     let nodes = (1..=3).map(sample_node).collect();
     let mut master = Master::new(ShardMap::initial(nodes, 3).expect("valid"));
     for (at, command) in (1..).zip(sample_commands()) {
-        let told = master.apply(&command, WallTime(at));
-        assert_eq!(told, Ok(at + 1), "{command:?}");
+        let result = master.apply(&command, WallTime(at));
+        assert_eq!(result, Ok(at + 1), "{command:?}");
     }
     master
 }
@@ -65,7 +65,7 @@ fn sample_answers() -> Vec<Answer> {
         Refusal::AddressTaken { node, address },
         Refusal::TooFewNodes { group, replicas: 3, left: 2 },
         Refusal::NotDrained(node),
-        Refusal::Replicas { replicas: 7, nodes: 5 },
+        Refusal::InvalidReplicaCount { replicas: 7, nodes: 5 },
     ];
     let next = schema::Refusal(u8::try_from(refusals.len() + 1).expect("few"));
     assert_eq!(next.variant_name(), None, "a refusal of the schema is missing");
@@ -76,8 +76,9 @@ fn sample_answers() -> Vec<Answer> {
 #[test]
 fn the_bytes_never_change() {
     let master = sample_master();
-    let is_released =
-        |answer: &&Answer| !matches!(answer, Err(Refusal::Recovering | Refusal::Replicas { .. }));
+    let is_released = |answer: &&Answer| {
+        !matches!(answer, Err(Refusal::Recovering | Refusal::InvalidReplicaCount { .. }))
+    };
     let all = [
         encode_master(&master),
         encode_map(master.latest()),
@@ -127,21 +128,21 @@ fn invalid_maps_are_rejected_with_their_cause() {
 fn any_decoded_state_is_usable() {
     let bytes = encode_master(&sample_master());
     let mut random = fastrand::Rng::with_seed(4);
-    let mut believed = 0;
+    let mut accepted = 0;
     for _ in 0..sunstar_testbed::extent(500, 3_000) {
-        let mut harmed = bytes.clone();
+        let mut corrupt = bytes.clone();
         for _ in 0..random.u32(1..4) {
-            let at = random.usize(..harmed.len());
-            harmed[at] ^= 1 << random.u32(..8);
+            let at = random.usize(..corrupt.len());
+            corrupt[at] ^= 1 << random.u32(..8);
         }
-        let Ok(master) = decode_master(&harmed) else { continue };
-        believed += 1;
+        let Ok(master) = decode_master(&corrupt) else { continue };
+        accepted += 1;
         let oldest = master.history().next().map_or(1, |change| change.epoch - 1);
         for epoch in oldest..=master.latest().epoch {
             assert_eq!(master.map_at(epoch).map(|map| map.epoch), Some(epoch));
         }
     }
-    assert!(believed > 0, "some harm, such as to an address, cannot be seen");
+    assert!(accepted > 0, "some harm, such as to an address, cannot be seen");
 }
 
 /// The largest shard master state fits the annex, the part of a replica's state that stores it.
@@ -169,9 +170,9 @@ fn the_largest_state_fits_where_it_is_kept() {
         old_meta_group: Some(old_group(0)),
         ..empty_change()
     };
-    let most = u32::try_from(GROUPS_MAX).expect("few");
+    let max = u32::try_from(GROUPS_MAX).expect("few");
     let ranges = Slot::all()
-        .map(|slot| (slot.number(), slot.number(), GroupId(1 + u32::from(slot.number()) % most)));
+        .map(|slot| (slot.number(), slot.number(), GroupId(1 + u32::from(slot.number()) % max)));
     let runs = u16::try_from(HANDOVER_RANGES_KEPT / HANDOVERS_KEPT).expect("few");
     let handover = |epoch: u64| Handover {
         epoch,
@@ -182,9 +183,9 @@ fn the_largest_state_fits_where_it_is_kept() {
         epoch: 1 << 20,
         nodes: (1..=256).map(|id| old_node(NodeId(id))).collect(),
         meta: old_group(0),
-        groups: (1..=most).map(old_group).collect(),
+        groups: (1..=max).map(old_group).collect(),
         draining: (1..=253).map(NodeId).collect(),
-        leaving: (2..=most).map(GroupId).collect(),
+        leaving: (2..=max).map(GroupId).collect(),
         ranges: ranges.collect(),
         handovers: (2..HANDOVERS_KEPT as u64 + 2).map(handover).collect(),
     };
@@ -194,7 +195,7 @@ fn the_largest_state_fits_where_it_is_kept() {
     let policy = Policy { zones, ..Policy::default() };
     let backups = vec![BackupEntry { location: "l".repeat(1_024), ..sample_backup() }; 1_000];
     let catalogue = Catalogue { schedule: None, began_ms: None, backups };
-    let next = GroupId(most + 1);
+    let next = GroupId(max + 1);
     let bytes = encode_master_parts(&map, history.iter(), next, &users, None, &policy, &catalogue);
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
 }

@@ -31,7 +31,7 @@ fn a_batch_has_a_frame_of_its_own_and_answers_in_order() {
     assert_eq!(world.cluster.write_frames, 4);
     let numbers = [(1, 0), (2, 1), (3, 1), (4, 1), (6, 0), (7, 2), (8, 2), (9, 2)];
     for (ticket, number) in numbers {
-        assert_eq!(world.result(ticket), (Effect::Done, number, &b""[..]), "{ticket}");
+        assert_eq!(world.applied_result(ticket), (Effect::Done, number, &b""[..]), "{ticket}");
     }
 }
 
@@ -52,7 +52,7 @@ fn a_batch_that_fails_changes_nothing() {
     world.run_until(4 + 4 + 4 + 3);
     let aborted = Saved::Rejected(Rejection::Aborted);
     for first in [10, 20] {
-        assert_eq!(world.result(first), (Effect::CompareFailed, 0, &b""[..]));
+        assert_eq!(world.applied_result(first), (Effect::CompareFailed, 0, &b""[..]));
         assert!((first + 1..first + 4).all(|ticket| world.outcomes[&ticket] == aborted));
     }
     assert_eq!([&world.outcomes[&30], &world.outcomes[&31]], [&aborted, &aborted]);
@@ -87,25 +87,27 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
         let count = a.matches('<').count();
         assert_eq!(sum.parse::<usize>().unwrap_or(0), count, "seed {seed}");
         for first in (0..400).step_by(4) {
-            let kept = [0, 1, 2, 3].map(|offset| &world.outcomes[&(first + offset)]);
+            let outcomes = [0, 1, 2, 3].map(|offset| &world.outcomes[&(first + offset)]);
             let found = a.matches(&format!("<{first}>")).count();
-            match kept[0] {
+            match outcomes[0] {
                 Saved::Applied { effect: Effect::Done, log_position: start, .. } => {
                     assert_eq!(found, 1, "seed {seed}: {first} was acknowledged");
-                    for (position, kept) in (start.position..).zip(kept) {
-                        let Saved::Applied { log_position, .. } = kept else { panic!("{kept:?}") };
+                    for (position, outcomes) in (start.position..).zip(outcomes) {
+                        let Saved::Applied { log_position, .. } = outcomes else {
+                            panic!("{outcomes:?}")
+                        };
                         assert_eq!(*log_position, Place { position, ..*start }, "seed {seed}");
                     }
                     applied += 1;
                 }
                 Saved::Unknown(_) => {
                     assert!(found <= 1, "seed {seed}: {first} happened {found} times");
-                    assert!(kept.iter().all(|kept| matches!(kept, Saved::Unknown(_))));
+                    assert!(outcomes.iter().all(|outcomes| matches!(outcomes, Saved::Unknown(_))));
                 }
                 _ => {
                     assert_eq!(found, 0, "seed {seed}: {first} failed");
-                    let rejected = |kept: &&&Saved| matches!(kept, Saved::Rejected(_));
-                    assert_eq!(kept[1..].iter().filter(rejected).count(), 3, "{kept:?}");
+                    let rejected = |outcomes: &&&Saved| matches!(outcomes, Saved::Rejected(_));
+                    assert_eq!(outcomes[1..].iter().filter(rejected).count(), 3, "{outcomes:?}");
                     failed += 1;
                 }
             }
@@ -120,8 +122,8 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
 fn run_chaos_batches(seed: u64) -> World {
     let mut world = chaos_world(3, seed);
     for first in (0..400).step_by(4) {
-        let held = stored_value(&world, KEYS[2]).to_owned();
-        let expected = (!held.is_empty()).then_some(held.as_bytes());
+        let stored = stored_value(&world, KEYS[2]).to_owned();
+        let expected = (!stored.is_empty()).then_some(stored.as_bytes());
         let record = format!("<{first}>");
         submit_record(&mut world, first, record.as_bytes(), expected);
         world.run_until((first + 4).saturating_sub(12));

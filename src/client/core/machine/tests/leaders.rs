@@ -86,9 +86,9 @@ fn a_recovered_leader_receives_writes_again() {
 fn writes_move_from_a_silent_lane_leader_to_its_successor() {
     let mut world = with_equidistant_leaders(World::new(1, 1, Options::default()));
     (world.cluster.stopped, world.cluster.deposed) = (Some(NodeId(3)), Some(NodeId(3)));
-    let began = world.now;
+    let started_at = world.now;
     world.append_serially(6);
-    assert!(world.now.since(began) < Micros::from_millis(500));
+    assert!(world.now.since(started_at) < Micros::from_millis(500));
     assert_eq!(world.core.counters().frames_repeated, 1);
     assert_eq!(world.cluster.store[&b"k"[..]].len(), 16);
 }
@@ -136,7 +136,7 @@ fn the_session_survives_losing_the_nearest_leader() {
 
 #[test]
 fn reads_follow_a_new_leader_unless_it_cannot_be_reached() {
-    for (distance, asked_then) in [(Micros::from_millis(1), 3), (Micros::from_secs(600), 2)] {
+    for (distance, expected_node) in [(Micros::from_millis(1), 3), (Micros::from_secs(600), 2)] {
         let mut world = World::new(1, 1, Options::default());
         world.address_delays.insert("node-3".to_owned(), distance);
         world.cluster.set_leader(GroupId(1), NodeId(2));
@@ -145,11 +145,14 @@ fn reads_follow_a_new_leader_unless_it_cannot_be_reached() {
                 world.cluster.set_leader(GroupId(1), NodeId(3));
                 world.cluster.serving_follower = Some(NodeId(2));
             }
-            let began = world.now;
+            let started_at = world.now;
             world.execute(ticket, Command::Get { key: b"k" });
-            assert!(world.now.since(began) < Micros::from_millis(200), "read {ticket} has waited");
+            assert!(
+                world.now.since(started_at) < Micros::from_millis(200),
+                "read {ticket} has waited"
+            );
             world.wait(Micros::from_millis(200));
         }
-        assert_eq!(target_nodes(&world), [asked_then]);
+        assert_eq!(target_nodes(&world), [expected_node]);
     }
 }

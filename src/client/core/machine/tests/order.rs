@@ -5,25 +5,25 @@ use super::*;
 const BATCHES: u64 = 12;
 const BATCH_SIZE: u64 = 6;
 
-/// Checks the order within overlapping pipelined batches of several frames each. `meanwhile` runs halfway.
-fn check_order(faults: Faults, meanwhile: fn(&mut World)) {
+/// Checks the order within overlapping pipelined batches of several frames each. `midway` runs halfway.
+fn check_order(faults: Faults, midway: fn(&mut World)) {
     for seed in 0..20 {
         let options = Options { in_order: true, frame_commands_max: 4, ..Options::default() };
         let mut world = World::new(3, seed, options);
         world.cluster.faults = faults;
-        for burst in 0..BATCHES {
-            let key = format!("{{{}}}{burst}", burst % 2);
-            for ticket in burst * BATCH_SIZE..(burst + 1) * BATCH_SIZE {
+        for batch in 0..BATCHES {
+            let key = format!("{{{}}}{batch}", batch % 2);
+            for ticket in batch * BATCH_SIZE..(batch + 1) * BATCH_SIZE {
                 world.submit(ticket, Command::Increment { key: key.as_bytes(), delta: 1 });
             }
-            if burst == BATCHES / 2 {
-                meanwhile(&mut world);
+            if batch == BATCHES / 2 {
+                midway(&mut world);
             }
             world.wait(Micros::from_millis(4));
         }
         world.run_until(BATCHES * BATCH_SIZE);
-        for (ticket, kept) in &world.outcomes {
-            let Saved::Applied { number, .. } = kept else { panic!("seed {seed}: {kept:?}") };
+        for (ticket, outcome) in &world.outcomes {
+            let Saved::Applied { number, .. } = outcome else { panic!("seed {seed}: {outcome:?}") };
             assert_eq!(number.cast_unsigned(), ticket % BATCH_SIZE + 1, "seed {seed}, {ticket}");
         }
     }
@@ -54,10 +54,10 @@ fn a_write_whose_reply_is_left_out_is_not_sent_again() {
         world.submit(ticket, Command::Increment { key: b"visits", delta: 1 });
     }
     world.run_until(40);
-    let is_unknown = |kept: &Saved| *kept == Saved::Unknown(Doubt::Forgotten);
+    let is_unknown = |outcome: &Saved| *outcome == Saved::Unknown(Doubt::Forgotten);
     assert!(world.outcomes.values().any(is_unknown));
-    for (ticket, kept) in world.outcomes.iter().filter(|(_, kept)| !is_unknown(kept)) {
-        let Saved::Applied { number, .. } = kept else { panic!("{kept:?}") };
+    for (ticket, outcome) in world.outcomes.iter().filter(|(_, outcome)| !is_unknown(outcome)) {
+        let Saved::Applied { number, .. } = outcome else { panic!("{outcome:?}") };
         assert_eq!(number.cast_unsigned(), ticket + 1);
     }
 }

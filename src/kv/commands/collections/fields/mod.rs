@@ -6,7 +6,7 @@ use sunstar_base::Rules;
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::collection::Kind::Hash;
-use sunstar_store::collection::{Collection, Field};
+use sunstar_store::collection::{Collection, HashField};
 use sunstar_store::effects::EventType;
 
 use self::options::{ExpireArgs, FieldOptions, TtlChange};
@@ -32,16 +32,16 @@ const REPLY_REMOVED: i64 = 2;
 pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.collection(args[1], Hash)?;
     let ExpireArgs { deadline, conditions, fields } = ExpireArgs::parse(space, args)?;
-    let (lifetime, rules) = (TtlChange::from_deadline(deadline, space), space.rules());
+    let (ttl_change, rules) = (TtlChange::from_deadline(deadline, space), space.rules());
     reply.array(fields.len());
-    edit_ttls(space, args[1], lifetime, |hash| {
+    edit_ttls(space, args[1], ttl_change, |hash| {
         for name in fields {
             reply.integer(match hash.field(name) {
                 None => REPLY_NO_FIELD,
                 Some(it) if !conditions.allows(it.deadline.cast_signed(), deadline) => {
                     REPLY_UNCHANGED
                 }
-                Some(_) => set_field_ttl(hash, name, lifetime, rules),
+                Some(_) => set_field_ttl(hash, name, ttl_change, rules),
             });
         }
         reply.check_size()
@@ -70,10 +70,11 @@ pub(super) fn httl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     for name in fields {
         reply.integer(match hash.field(name) {
             None => REPLY_NO_FIELD,
-            Some(Field { deadline: 0, .. }) => REPLY_NO_TTL,
-            Some(Field { deadline, .. }) => {
-                let since = if is_relative { space.now() } else { -space.wall_offset() };
-                let millis = deadline.cast_signed().saturating_sub(since).saturating_add(unit - 1);
+            Some(HashField { deadline: 0, .. }) => REPLY_NO_TTL,
+            Some(HashField { deadline, .. }) => {
+                let base_ms = if is_relative { space.now() } else { -space.wall_offset() };
+                let millis =
+                    deadline.cast_signed().saturating_sub(base_ms).saturating_add(unit - 1);
                 if is_relative {
                     space.record_ttl_validity(millis % unit);
                 }
@@ -136,14 +137,14 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// Runs `edit` on a hash, and selects the keyspace events for the TTL change `lifetime`.
+/// Runs `edit` on a hash, and selects the keyspace events for the TTL change `ttl_change`.
 fn edit_ttls(
     space: &mut Keyspace<'_>,
     key: &[u8],
-    lifetime: TtlChange,
+    ttl_change: TtlChange,
     edit: impl FnOnce(&mut Collection<'_>) -> Outcome,
 ) -> Outcome {
-    space.handler_events = match lifetime {
+    space.handler_events = match ttl_change {
         TtlChange::Keep => &[],
         TtlChange::Persist => &[HPERSIST],
         TtlChange::ExpireAt(_) => &[HEXPIRE],

@@ -6,11 +6,11 @@ use sunstar_txn::envelope::CallArgs;
 
 use crate::calls::Args;
 use crate::calls::arguments::{at_least, is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, formatted, invalid_expiry, static_error};
+use crate::calls::failure::{Failure, SYNTAX, invalid_expiry, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
-use crate::commands::keys::lifetimes::{ExpireConditions, TtlForm};
+use crate::commands::keys::expiry::{ExpireConditions, ExpiryFormat};
 
-/// The latest date that Redis accepts, in milliseconds.
+/// The latest field expiry that Redis accepts, in Unix milliseconds.
 const EXPIRY_MS_MAX: i64 = (1 << 46) - 1;
 
 const MISSING_FIELDS_ERROR: Failure =
@@ -65,7 +65,7 @@ impl TtlChange {
 
 impl<'a> ExpireArgs<'a> {
     pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
-        let deadline = parse_time(space, TtlForm::for_command(args.id()), args[2], args[0])?;
+        let deadline = parse_time(space, ExpiryFormat::for_command(args.id()), args[2], args[0])?;
         let before = ExpireConditions::from_option(args[3]);
         let [label, count, rest @ ..] = &args.all[3 + usize::from(before.is_some())..] else {
             unreachable!("the arity is checked")
@@ -104,16 +104,16 @@ impl<'a> FieldOptions<'a> {
                 (b"FNX" | b"FXX", true) => options.fields_exist = Some(name == b"FXX"),
                 (b"NX" | b"XX", true) if options.key_exists.is_some() => return Err(SYNTAX),
                 (b"NX" | b"XX", true) => options.key_exists = Some(name == b"XX"),
-                (b"KEEPTTL", true) => *options.vacant_ttl(sets)? = Some(TtlChange::Keep),
-                (b"PERSIST", false) => *options.vacant_ttl(sets)? = Some(TtlChange::Persist),
+                (b"KEEPTTL", true) => *options.ensure_ttl_unset(sets)? = Some(TtlChange::Keep),
+                (b"PERSIST", false) => *options.ensure_ttl_unset(sets)? = Some(TtlChange::Persist),
                 _ => {
-                    let until =
-                        TtlForm::from_option(&name).ok_or_else(|| unknown_argument(word))?;
-                    let lifetime = options.vacant_ttl(sets)?;
+                    let form =
+                        ExpiryFormat::from_option(&name).ok_or_else(|| unknown_argument(word))?;
+                    let ttl_change = options.ensure_ttl_unset(sets)?;
                     let time =
                         words.split_off_first().ok_or(static_error("ERR missing expire time"))?;
-                    let deadline = parse_time(space, until, time, args[0])?;
-                    *lifetime = Some(TtlChange::from_deadline(deadline, space));
+                    let deadline = parse_time(space, form, time, args[0])?;
+                    *ttl_change = Some(TtlChange::from_deadline(deadline, space));
                 }
             }
         }
@@ -124,7 +124,7 @@ impl<'a> FieldOptions<'a> {
     }
 
     /// Returns the TTL option for assignment. Fails if an earlier option has already set it.
-    const fn vacant_ttl(&mut self, sets: bool) -> Result<&mut Option<TtlChange>, Failure> {
+    const fn ensure_ttl_unset(&mut self, sets: bool) -> Result<&mut Option<TtlChange>, Failure> {
         match self.ttl_change {
             None => Ok(&mut self.ttl_change),
             Some(_) if sets => Err(static_error(
@@ -147,7 +147,7 @@ fn take_field_args<'a>(words: &mut CallArgs<'a>, are_pairs: bool) -> Result<Call
 
 fn parse_time(
     space: &Keyspace<'_>,
-    until: TtlForm,
+    form: ExpiryFormat,
     text: &[u8],
     name: &[u8],
 ) -> Result<i64, Failure> {
@@ -155,14 +155,14 @@ fn parse_time(
     if number < 0 {
         return Err(static_error("ERR invalid expire time, must be >= 0"));
     }
-    let moment = until.to_deadline(number, space);
-    let moment =
-        moment.filter(|moment| moment.saturating_add(space.wall_offset()) <= EXPIRY_MS_MAX);
-    moment.ok_or_else(|| invalid_expiry(name))
+    let deadline = form.to_deadline(number, space);
+    let deadline =
+        deadline.filter(|deadline| deadline.saturating_add(space.wall_offset()) <= EXPIRY_MS_MAX);
+    deadline.ok_or_else(|| invalid_expiry(name))
 }
 
 fn unknown_argument(word: &[u8]) -> Failure {
-    formatted(format!(
+    owned_error(format!(
         "ERR unknown argument: {}",
         String::from_utf8_lossy(&word[..word.len().min(128)])
     ))

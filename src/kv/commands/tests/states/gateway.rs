@@ -7,7 +7,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterVersion, Slot};
 use sunstar_commands::{Command, Flags, ScriptMode};
-use sunstar_generator::{KEYS_MAX, Sample};
+use sunstar_generator::{GeneratedCommand, KEYS_MAX};
 use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
 use super::groups::{KEYS, SLOTS, START_MS, Setup, TestGroups};
@@ -46,13 +46,13 @@ pub(super) enum Route {
     PipelineLock,
     /// Each key is in a separate group. The primary slot is that of the key with the given index.
     CrossGroup(usize),
-    /// The transaction locks ranges, and its primary slot has none of the call's keys.
+    /// The call runs as a transaction that locks slot ranges, and whose primary slot has none of the call's keys.
     SlotRanges,
 }
 
 #[derive(Debug)]
 pub(super) struct Request {
-    pub(super) sample: Sample,
+    pub(super) sample: GeneratedCommand,
     pub(super) form: CommandForm,
     pub(super) repeat_count: usize,
     /// Whether the request's keys have TTLs, and whether its transaction watches them.
@@ -76,7 +76,7 @@ impl Route {
 }
 
 impl Request {
-    pub(super) fn new(sample: Sample, form: CommandForm, random: &mut Rng) -> Self {
+    pub(super) fn new(sample: GeneratedCommand, form: CommandForm, random: &mut Rng) -> Self {
         let (has_ttls, watches_keys) = (random.bool(), form == CommandForm::Multi && random.bool());
         Self { sample, form, repeat_count: 1, has_ttls, watches_keys }
     }
@@ -98,15 +98,15 @@ impl Request {
         routes
     }
 
-    pub(super) fn set_up_groups(&self, route: Route, fills: KeyStates) -> TestGroups {
+    pub(super) fn set_up_groups(&self, route: Route, setups: KeyStates) -> TestGroups {
         let uses_all = uses_keyspace(self.sample.command);
         let mut groups = TestGroups::new(ClusterVersion::NEWEST, route.crosses_groups(), uses_all);
-        for (key, &fill) in fills[..self.key_count()].iter().enumerate() {
-            groups.set_up_key(key, fill, self.sample.content, self.has_ttls);
-            if self.watches_keys && fill != Setup::Expired {
+        for (key, &setup) in setups[..self.key_count()].iter().enumerate() {
+            groups.set_up_key(key, setup, self.sample.fixture, self.has_ttls);
+            if self.watches_keys && setup != Setup::Expired {
                 let reply = groups.write(SLOTS[key], &call_of(["WATCH", KEYS[key]])).unwrap();
-                let sign = str::from_utf8(&reply).unwrap().lines().last().unwrap();
-                groups.watched_keys.extend([KEYS[key].into(), sign.into()]);
+                let token = str::from_utf8(&reply).unwrap().lines().last().unwrap();
+                groups.watched_keys.extend([KEYS[key].into(), token.into()]);
             }
         }
         if uses_all {
@@ -125,13 +125,13 @@ impl Request {
     /// Sends the request by `route`. Returns the reply, or `None` if it was rejected without being executed.
     pub(super) fn send(&self, groups: &mut TestGroups, route: Route) -> Option<Vec<u8>> {
         groups.advance_clock();
-        let home = match route {
+        let primary = match route {
             Route::CrossGroup(key) => key,
             Route::SlotRanges => KEYS_MAX,
             _ => 0,
         };
         let (slot, call, command) =
-            (SLOTS[home], self.encode_call(groups, home), self.sample.command);
+            (SLOTS[primary], self.encode_call(groups, primary), self.sample.command);
         match route {
             Route::Direct if self.is_blocking() => block_then_cancel(groups, &call),
             Route::Direct if self.form == CommandForm::Plain && command.is_read() => {
@@ -150,16 +150,16 @@ impl Request {
                 }
             }
             Route::PipelineLock => {
-                groups.try_pipeline_lock(NONCE, home).then_some(())?;
+                groups.try_pipeline_lock(NONCE, primary).then_some(())?;
                 let reply = groups.write(slot, &[Step::Within.of_claim(NONCE), call].concat());
                 groups.apply_final_step(slot, &Step::Release.of_claim(NONCE));
                 reply
             }
             Route::CrossGroup(_) => run_transaction(groups, slot, None, &call),
             Route::SlotRanges => {
-                let behind = SLOTS.iter().filter_map(|slot| Slot::new(slot.number() + 1));
-                let firsts = behind.filter(|_| !uses_keyspace(command)).chain(*SLOTS);
-                run_transaction(groups, slot, Some(&SlotRanges::new(firsts, slot)), &call)
+                let next_slots = SLOTS.iter().filter_map(|slot| Slot::new(slot.number() + 1));
+                let range_starts = next_slots.filter(|_| !uses_keyspace(command)).chain(*SLOTS);
+                run_transaction(groups, slot, Some(&SlotRanges::new(range_starts, slot)), &call)
             }
         }
     }
@@ -171,9 +171,9 @@ impl Request {
                 || self.form == CommandForm::Once && self.key_count() == 1)
     }
 
-    /// Encodes the request as a call to the slot of key number `home`.
-    pub(super) fn encode_call(&self, groups: &TestGroups, home: usize) -> Vec<u8> {
-        let Sample { command, ref words, key_count, .. } = self.sample;
+    /// Encodes the request as a call to the slot of key number `primary`.
+    pub(super) fn encode_call(&self, groups: &TestGroups, primary: usize) -> Vec<u8> {
+        let GeneratedCommand { command, ref words, key_count, .. } = self.sample;
         let head = call_of(uses_keyspace(command).then_some("KEYSPACE"));
         let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", COUNTER_KEY]));
         let parts = match self.form {
@@ -196,10 +196,11 @@ impl Request {
                 call_of(words),
             ],
             CommandForm::Once => {
-                vec![call_of(["ONCE", KEYS[home], &format!("{START_MS}-1-1"), "1"]), own]
+                vec![call_of(["ONCE", KEYS[primary], &format!("{START_MS}-1-1"), "1"]), own]
             }
         };
-        Scope { database: 0, is_across: self.key_count() > 1 || home > 0 }.around(&parts.concat())
+        Scope { database: 0, is_across: self.key_count() > 1 || primary > 0 }
+            .around(&parts.concat())
     }
 }
 
@@ -213,7 +214,7 @@ fn block_then_cancel(groups: &mut TestGroups, call: &[u8]) -> Option<Vec<u8>> {
     if WaitNotice::read(&reply).is_none() {
         return Some(reply);
     }
-    groups.exhausted = None;
+    groups.resource_limit = None;
     assert_eq!(send_block_step(groups, "CANCEL", call).unwrap(), b"+CANCELLED\r\n");
     Some(b"_\r\n".to_vec())
 }
@@ -222,28 +223,30 @@ fn block_then_cancel(groups: &mut TestGroups, call: &[u8]) -> Option<Vec<u8>> {
 fn run_transaction(
     groups: &mut TestGroups,
     home: Slot,
-    runs: Option<&SlotRanges>,
+    ranges: Option<&SlotRanges>,
     call: &[u8],
 ) -> Option<Vec<u8>> {
     let mut transaction =
         Transaction { since: 2, nonce: NONCE, home, fence: NO_FENCE, lease_ms: 100, joins: 0 };
-    let firsts = runs.map(|runs| call_of([RUNS, &runs.to_bytes()])).unwrap_or_default();
-    let (mut receipts, mut held) = (BTreeMap::new(), Vec::new());
+    let range_starts = ranges.map(|ranges| call_of([RUNS, &ranges.to_bytes()])).unwrap_or_default();
+    let (mut receipts, mut prepared) = (BTreeMap::new(), Vec::new());
     let mut decide = || {
         for round in 0..ROUNDS_MAX {
             let step = if round == 0 { Step::Try } else { Step::TryHolding }.of(&transaction);
             let all = call_of([call_of(receipts.values())]);
-            let answer = groups.write(home, &[&step, &all, &firsts, call].concat())?;
+            let answer = groups.write(home, &[&step, &all, &range_starts, call].concat())?;
             let Some(Answer::Needs(fence, needs)) = Answer::read(&answer) else {
                 return Some(answer);
             };
             transaction.fence = fence;
-            held.extend((round == 1).then_some(home));
+            prepared.extend((round == 1).then_some(home));
             for (slot, requests) in needs {
-                let last = call_of(runs.map(|runs| runs.last_of(slot).number().to_le_bytes()));
-                let holding = [Step::Hold.of(&transaction), call_of([requests]), last].concat();
-                let answer = groups.write(slot, &holding)?;
-                held.push(slot);
+                let last =
+                    call_of(ranges.map(|ranges| ranges.last_of(slot).number().to_le_bytes()));
+                let prepare_call =
+                    [Step::Hold.of(&transaction), call_of([requests]), last].concat();
+                let answer = groups.write(slot, &prepare_call)?;
+                prepared.push(slot);
                 let Some(Answer::Receipt(receipt)) = Answer::read(&answer) else {
                     return Some(answer);
                 };
@@ -254,7 +257,7 @@ fn run_transaction(
     };
     let reply = decide().and_then(|answer| match Answer::read(&answer) {
         Some(Answer::Committed(slots, reply)) => {
-            held.retain(|slot| !slots.contains(slot));
+            prepared.retain(|slot| !slots.contains(slot));
             for slot in slots {
                 groups.apply_final_step(slot, &Step::Run.of(&transaction));
             }
@@ -264,7 +267,7 @@ fn run_transaction(
         Some(Answer::Busy(_) | Answer::Draining | Answer::Lacks(_)) => None,
         _ => Some(answer),
     });
-    for slot in held {
+    for slot in prepared {
         groups.apply_final_step(slot, &Step::Drop.of(&transaction));
     }
     reply

@@ -8,7 +8,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
 use sunstar_base::{ClusterVersion, GroupId, Sequence, SessionId, Slot, SlotSet, WallTime};
-use sunstar_generator::{Content, KEYS_MAX};
+use sunstar_generator::{Fixture, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
 use sunstar_txn::locks::ACQUIRED_PREFIX;
@@ -57,11 +57,11 @@ pub(super) const KEY_ACCESS_FAULTS: [AccessFault; 5] = [
 ];
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Resource {
+pub(super) enum ResourceLimit {
     /// Memory is full, except for the reserve for commands that add no data.
     FullMemory,
     /// Memory is full, and there is no reserve.
-    NoReserve,
+    FullWithoutReserve,
     /// The bytes that each log entry may add before its call is deferred.
     EntryGrowthBytes(u64),
     Work(u64),
@@ -88,7 +88,7 @@ pub(super) struct DumpedValue {
 pub(super) struct TestGroups {
     machines: Vec<(Machine, SessionId)>,
     now_ms: u64,
-    pub(super) exhausted: Option<Resource>,
+    pub(super) resource_limit: Option<ResourceLimit>,
     access_fault: Option<(Slot, AccessFault)>,
     /// The keys that the client watches, each followed by its version token.
     pub(super) watched_keys: Vec<Vec<u8>>,
@@ -98,11 +98,11 @@ pub(super) fn key_names() -> [String; KEYS_MAX] {
     std::array::from_fn(|at| KEYS[at].to_owned())
 }
 
-impl Resource {
+impl ResourceLimit {
     pub(super) fn random_variants(random: &mut Rng) -> [Self; 6] {
         [
             Self::FullMemory,
-            Self::NoReserve,
+            Self::FullWithoutReserve,
             Self::EntryGrowthBytes(random.u64(..600)),
             Self::Work(random.u64(40..80) << random.u8(..7)),
             Self::ReplyBytes(random.usize(8..16) << random.u8(..4)),
@@ -126,15 +126,15 @@ impl TestGroups {
         Self { machines, now_ms: START_MS, ..Self::default() }
     }
 
-    pub(super) fn set_up_key(&mut self, key: usize, fill: Setup, content: Content, expires: bool) {
-        let (content, lifetime) = match fill {
+    pub(super) fn set_up_key(&mut self, key: usize, setup: Setup, content: Fixture, expires: bool) {
+        let (content, ttl_ms) = match setup {
             Setup::Absent => return,
             Setup::Expired => (content, Some("1")),
             Setup::Populated => (content, expires.then_some("3600000")),
             Setup::OtherType => (content.of_other_type(), None),
         };
         let commands = content.setup_commands(KEYS[key], key).into_iter().map(call_of);
-        for call in commands.chain(lifetime.map(|it| call_of(["PEXPIRE", KEYS[key], it]))) {
+        for call in commands.chain(ttl_ms.map(|it| call_of(["PEXPIRE", KEYS[key], it]))) {
             assert_ne!(self.write(SLOTS[key], &call).expect("served")[0], b'-');
         }
     }
@@ -144,12 +144,12 @@ impl TestGroups {
         self.now_ms = START_MS + 2;
     }
 
-    pub(super) fn block_key(&mut self, key: usize, obstacle: AccessFault) {
+    pub(super) fn block_key(&mut self, key: usize, access_fault: AccessFault) {
         let slot = SLOTS[key];
-        self.access_fault = Some((slot, obstacle));
-        let mut hold = Step::Hold.of(&rival_transaction());
+        self.access_fault = Some((slot, access_fault));
+        let mut hold = Step::Hold.of(&competing_transaction());
         hold.extend(call_of([call_of([call_of(["DEL", KEYS[key]])])]));
-        match obstacle {
+        match access_fault {
             AccessFault::Locked => {}
             AccessFault::RangeLock => hold.extend(call_of([slot.number().to_le_bytes()])),
             AccessFault::PipelineLock => return assert!(self.try_pipeline_lock(RIVAL, key)),
@@ -164,19 +164,19 @@ impl TestGroups {
 
     /// Removes the injected lock or migration, and restores the normal limits.
     pub(super) fn clear_faults(&mut self) {
-        self.exhausted = None;
-        let Some((slot, obstacle)) = self.access_fault.take() else { return };
-        match (self.machine(slot).slot_state(slot), obstacle) {
+        self.resource_limit = None;
+        let Some((slot, access_fault)) = self.access_fault.take() else { return };
+        match (self.machine(slot).slot_state(slot), access_fault) {
             (SlotState::Frozen { log_index }, _) => {
-                self.begin_entry(slot).thaw_slot(slot, log_index).unwrap();
+                self.begin_entry(slot).unfreeze_slot(slot, log_index).unwrap();
             }
-            (SlotState::Arriving(arrival), _) => {
-                self.begin_entry(slot).serve_slot(slot, arrival.id).unwrap();
+            (SlotState::Arriving(import), _) => {
+                self.begin_entry(slot).serve_slot(slot, import.id).unwrap();
             }
             (_, AccessFault::PipelineLock) => {
                 self.apply_final_step(slot, &Step::Release.of_claim(RIVAL));
             }
-            _ => self.apply_final_step(slot, &Step::Drop.of(&rival_transaction())),
+            _ => self.apply_final_step(slot, &Step::Drop.of(&competing_transaction())),
         }
     }
 
@@ -186,21 +186,21 @@ impl TestGroups {
 
     /// Applies a final step of a transaction or pipeline, and asserts that it succeeds even with full memory.
     pub(super) fn apply_final_step(&mut self, slot: Slot, step: &[u8]) {
-        let shortage = self.exhausted;
-        self.exhausted.get_or_insert(Resource::NoReserve);
+        let limit = self.resource_limit;
+        self.resource_limit.get_or_insert(ResourceLimit::FullWithoutReserve);
         let reply = self.write(slot, step).map(|it| it.escape_ascii().to_string());
         assert_eq!(reply.as_deref(), Some("+OK\\r\\n"), "{}", step.escape_ascii());
-        self.exhausted = shortage;
+        self.resource_limit = limit;
     }
 
     /// Applies a call in its own log entry. Returns the reply, or `None` if the status is not `Ok`.
     pub(super) fn write(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
-        let (session, shortage) = (self.machines[self.machine_index(slot)].1, self.exhausted);
+        let (session, limit) = (self.machines[self.machine_index(slot)].1, self.resource_limit);
         let machine = self.begin_entry(slot);
         let sequence = Sequence(machine.applied().0.0);
         let mut batch = machine.begin_batch(session, sequence).expect("open");
         batch.set_staging_owner(Some(Owner::default()));
-        if let Some(Resource::StringBytes(bytes)) = shortage {
+        if let Some(ResourceLimit::StringBytes(bytes)) = limit {
             batch.limit_string_length(bytes);
         }
         let answer = batch.apply_op(0, sequence.0, Operation::Call { slot, call });
@@ -293,28 +293,28 @@ impl TestGroups {
         machine.begin_next_entry(machine.clock());
         machine.advance_clock(WallTime(self.now_ms * 1_000));
         let full = SizeLimit { bytes_max: 1, is_hard: true };
-        match self.exhausted {
-            Some(Resource::FullMemory) => machine.set_limit(full),
-            Some(Resource::NoReserve) => {
+        match self.resource_limit {
+            Some(ResourceLimit::FullMemory) => machine.set_limit(full),
+            Some(ResourceLimit::FullWithoutReserve) => {
                 (limits.reserve_bytes_min, limits.journal_max) = (0, 0);
                 machine.set_limit(full);
             }
-            Some(Resource::EntryGrowthBytes(bytes)) => {
+            Some(ResourceLimit::EntryGrowthBytes(bytes)) => {
                 limits.reserve_bytes_min = 0;
                 machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: false });
             }
-            Some(Resource::Work(instructions)) => limits.work_max = instructions,
-            Some(Resource::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
-            Some(Resource::MemoryAndWork { bytes, work }) => {
+            Some(ResourceLimit::Work(instructions)) => limits.work_max = instructions,
+            Some(ResourceLimit::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
+            Some(ResourceLimit::MemoryAndWork { bytes, work }) => {
                 (limits.journal_max, limits.work_max) = (bytes, work);
                 // These tests do not fetch chunked replies, so all replies stay inline.
                 limits.inline_reply_bytes_max = usize::MAX;
                 machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: true });
             }
-            Some(Resource::StringBytes(_)) | None => {}
+            Some(ResourceLimit::StringBytes(_)) | None => {}
         }
         machine.set_limits(limits);
-        if let Some(Resource::MemoryAndWork { .. }) = self.exhausted {
+        if let Some(ResourceLimit::MemoryAndWork { .. }) = self.resource_limit {
             machine.use_entry_limit_for_reads();
         }
         machine
@@ -334,6 +334,6 @@ fn group_of(slot: Slot) -> usize {
     SLOTS[1..].partition_point(|&first| first <= slot)
 }
 
-fn rival_transaction() -> Transaction {
+fn competing_transaction() -> Transaction {
     Transaction { since: 1, nonce: RIVAL, home: Slot::default(), fence: 0, lease_ms: 100, joins: 0 }
 }

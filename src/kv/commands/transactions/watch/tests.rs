@@ -55,11 +55,11 @@ impl TestGroup {
 fn parse_tokens(reply: &[u8]) -> Vec<Option<String>> {
     let text = String::from_utf8(reply.to_vec()).expect("signs are text");
     let mut lines = text.lines().skip(1);
-    let mut signs = Vec::new();
+    let mut tokens = Vec::new();
     while let Some(line) = lines.next() {
-        signs.push(if line == "_" { None } else { lines.next().map(str::to_owned) });
+        tokens.push(if line == "_" { None } else { lines.next().map(str::to_owned) });
     }
-    signs
+    tokens
 }
 
 /// A model of Redis' keyspace: values with their expiries, 0 for none.
@@ -80,48 +80,48 @@ impl RedisModel {
     /// Executes a command, and returns the keys that count as modified for `WATCH`.
     fn call(&mut self, words: &[&str], now: u64) -> Vec<String> {
         let key = words.get(1).copied().unwrap_or_default();
-        let held = self.0.get(key).cloned();
+        let current = self.0.get(key).cloned();
         let number = |at: usize| words[at].parse::<u64>().expect("a number");
         let mut touched = vec![key.to_owned()];
-        let new = match (words, held) {
+        let new = match (words, current) {
             (["SET", _, _, "NX"], Some(_)) => return Vec::new(),
             (["SET", _, value, "PX", _], _) => Some((value.as_bytes().to_vec(), now + number(4))),
             (["SET", _, _, "PXAT", _], _) | (["DEL" | "GETDEL", _], Some(_)) => None,
             (["SET", _, value, ..], _) => Some((value.as_bytes().to_vec(), 0)),
-            (["APPEND", _, tail], held) => {
-                let (value, expiry) = held.unwrap_or_default();
+            (["APPEND", _, tail], current) => {
+                let (value, expiry) = current.unwrap_or_default();
                 Some(([&value, tail.as_bytes()].concat(), expiry))
             }
-            (["SETBIT", _, _, bit], held) => {
-                let ((mut value, expiry), at) = (held.clone().unwrap_or_default(), number(2));
+            (["SETBIT", _, _, bit], current) => {
+                let ((mut value, expiry), at) = (current.clone().unwrap_or_default(), number(2));
                 let (byte, mask) = (usize::try_from(at / 8).expect("small"), 0x80 >> (at % 8));
                 value.resize(value.len().max(byte + 1), 0);
                 value[byte] = if *bit == "1" { value[byte] | mask } else { value[byte] & !mask };
                 let new = Some((value, expiry));
-                if new == held {
+                if new == current {
                     return Vec::new();
                 }
                 new
             }
-            (["BITFIELD", _, "SET", "u8", _, set], held) => {
-                let ((mut value, expiry), at) = (held.clone().unwrap_or_default(), number(4));
+            (["BITFIELD", _, "SET", "u8", _, set], current) => {
+                let ((mut value, expiry), at) = (current.clone().unwrap_or_default(), number(4));
                 let byte = usize::try_from(at / 8).expect("small");
                 value.resize(value.len().max(byte + 1), 0);
                 value[byte] = set.parse().expect("a byte");
                 let new = Some((value, expiry));
-                if new == held {
+                if new == current {
                     return Vec::new();
                 }
                 new
             }
             (["FLUSHSLOT"], _) => return std::mem::take(&mut self.0).into_keys().collect(),
-            (["RENAME", from, to], Some(held)) if from != to => {
-                self.0.insert((*to).to_owned(), held);
+            (["RENAME", from, to], Some(current)) if from != to => {
+                self.0.insert((*to).to_owned(), current);
                 touched.push((*to).to_owned());
                 None
             }
-            (["COPY", from, to, ..], Some(held)) if from != to => {
-                self.0.insert((*to).to_owned(), held);
+            (["COPY", from, to, ..], Some(current)) if from != to => {
+                self.0.insert((*to).to_owned(), current);
                 return vec![(*to).to_owned()];
             }
             (["PEXPIRE", ..], Some((value, _))) => Some((value, now + number(2))),
@@ -147,14 +147,14 @@ struct Watcher {
 
 impl Watcher {
     fn is_ready(&self) -> bool {
-        self.keys.iter().all(|(_, sign)| sign.is_some())
+        self.keys.iter().all(|(_, token)| token.is_some())
     }
 
     fn record_changes(&mut self, touched: &[String]) {
-        for (key, sign) in &self.keys {
+        for (key, token) in &self.keys {
             let hit = touched.contains(key);
-            self.is_touched |= hit && sign.is_some();
-            self.changed_before_watch |= hit && sign.is_none();
+            self.is_touched |= hit && token.is_some();
+            self.changed_before_watch |= hit && token.is_none();
         }
     }
 }
@@ -207,11 +207,11 @@ impl WatchSimulation {
     fn start_watcher(&mut self) {
         let keys: BTreeSet<String> = (0..self.rng.usize(1..4)).map(|_| self.random_key()).collect();
         let keys: Vec<String> = keys.into_iter().collect();
-        let signs = self.groups[self.owner_group].read_versions(&keys);
-        for (key, sign) in keys.iter().zip(&signs) {
-            assert!(sign.is_some() || !self.redis_model.0.contains_key(key), "{key} is there");
+        let tokens = self.groups[self.owner_group].read_versions(&keys);
+        for (key, token) in keys.iter().zip(&tokens) {
+            assert!(token.is_some() || !self.redis_model.0.contains_key(key), "{key} is there");
         }
-        let keys = keys.into_iter().zip(signs).collect();
+        let keys = keys.into_iter().zip(tokens).collect();
         self.watchers.push(Watcher { keys, is_touched: false, changed_before_watch: false });
     }
 
@@ -270,14 +270,14 @@ impl WatchSimulation {
     fn watch_missing_keys(&mut self, at: usize) {
         let watcher = &mut self.watchers[at];
         let mut unknown: Vec<_> =
-            watcher.keys.iter_mut().filter(|(_, sign)| sign.is_none()).collect();
+            watcher.keys.iter_mut().filter(|(_, token)| token.is_none()).collect();
         let words = std::iter::once("WATCH").chain(unknown.iter().map(|(key, _)| &key[..]));
         let reply = self.groups[self.owner_group].call(&words.collect::<Vec<_>>());
-        let signs = parse_tokens(&reply);
-        assert_eq!(signs.len(), unknown.len());
-        for ((_, sign), told) in unknown.iter_mut().zip(signs) {
-            assert!(told.is_some());
-            *sign = told;
+        let tokens = parse_tokens(&reply);
+        assert_eq!(tokens.len(), unknown.len());
+        for ((_, token), new_token) in unknown.iter_mut().zip(tokens) {
+            assert!(new_token.is_some());
+            *token = new_token;
         }
     }
 
@@ -285,8 +285,9 @@ impl WatchSimulation {
         let Watcher { keys, is_touched, changed_before_watch: was_touched } =
             self.watchers.swap_remove(at);
         let count = keys.len().to_string();
-        let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
-        let words: Vec<&str> = ["EXEC", &count].into_iter().chain(signs).collect();
+        let tokens =
+            keys.iter().flat_map(|(key, token)| [&key[..], token.as_deref().expect("ready")]);
+        let words: Vec<&str> = ["EXEC", &count].into_iter().chain(tokens).collect();
         let reply = self.groups[self.owner_group].call(&words);
         let failed = reply == b"_\r\n";
         assert!(failed || reply == b"*0\r\n");
@@ -297,19 +298,20 @@ impl WatchSimulation {
 
     fn unwatch(&mut self, at: usize) {
         let keys = self.watchers.swap_remove(at).keys;
-        let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
+        let tokens =
+            keys.iter().flat_map(|(key, token)| [&key[..], token.as_deref().expect("ready")]);
         self.groups[self.owner_group]
-            .call(&std::iter::once("UNWATCH").chain(signs).collect::<Vec<_>>());
+            .call(&std::iter::once("UNWATCH").chain(tokens).collect::<Vec<_>>());
     }
 
     fn move_slot(&mut self) {
         let [one, other] = &mut self.groups;
         let (source, target) = if self.owner_group == 0 { (one, other) } else { (other, one) };
         target.begin_entry(self.now);
-        let since = target.machine.begin_import(test_slot()).expect("absent");
+        let import_id = target.machine.begin_import(test_slot()).expect("absent");
         let first = source.machine.export(test_slot()).expect("served");
-        let mut pieces = first.all_chunks(since);
-        target.machine.import_in_entries(&mut pieces, 50);
+        let mut chunks = first.all_chunks(import_id);
+        target.machine.import_in_entries(&mut chunks, 50);
         // Writes during the migration are sent in a second round.
         source.begin_entry(self.now);
         let key = format!("{{t}}{}", self.rng.u8(..4));
@@ -320,10 +322,10 @@ impl WatchSimulation {
         }
         let frozen = source.machine.freeze_slot(test_slot()).expect("served");
         let last = source.machine.export(test_slot()).expect("frozen");
-        let mut pieces = last.changes_since(&first, since, pieces.sequence());
-        target.machine.import_in_entries(&mut pieces, 50);
+        let mut chunks = last.changes_since(&first, import_id, chunks.sequence());
+        target.machine.import_in_entries(&mut chunks, 50);
         target.begin_entry(self.now);
-        target.machine.serve_slot(test_slot(), since).expect("it has arrived");
+        target.machine.serve_slot(test_slot(), import_id).expect("it has arrived");
         source.machine.drop_slot(test_slot(), frozen).expect("frozen");
         self.owner_group = 1 - self.owner_group;
     }
@@ -331,29 +333,29 @@ impl WatchSimulation {
 
 #[test]
 fn transactions_fail_when_those_of_redis_do() {
-    let mut told = [0; 3];
+    let mut totals = [0; 3];
     for seed in 0..100 {
-        let mut world = WatchSimulation::new(seed);
-        (0..300).for_each(|_| world.step());
-        world.groups[world.owner_group].begin_entry(world.now);
-        while let Some(last) = world.watchers.len().checked_sub(1) {
-            if world.watchers[last].is_ready() {
-                world.exec(last);
+        let mut simulation = WatchSimulation::new(seed);
+        (0..300).for_each(|_| simulation.step());
+        simulation.groups[simulation.owner_group].begin_entry(simulation.now);
+        while let Some(last) = simulation.watchers.len().checked_sub(1) {
+            if simulation.watchers[last].is_ready() {
+                simulation.exec(last);
             } else {
-                world.watch_missing_keys(last);
+                simulation.watch_missing_keys(last);
             }
         }
         assert_eq!(
-            world.groups[world.owner_group].machine.tables().marker_count(),
+            simulation.groups[simulation.owner_group].machine.tables().transient_count(),
             0,
             "seed {seed}"
         );
-        let machine = &world.groups[world.owner_group].machine;
+        let machine = &simulation.groups[simulation.owner_group].machine;
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash(), "seed {seed}");
-        told.iter_mut().zip(world.outcome_counts).for_each(|(all, own)| *all += own);
+        totals.iter_mut().zip(simulation.outcome_counts).for_each(|(all, own)| *all += own);
     }
-    let [passed, failed, in_doubt] = told;
-    assert!(passed > 500 && failed > 500 && in_doubt < 100, "{told:?}");
+    let [passed, failed, in_doubt] = totals;
+    assert!(passed > 500 && failed > 500 && in_doubt < 100, "{totals:?}");
 }
 
 #[test]
@@ -362,13 +364,13 @@ fn watch_mark_lasts_while_referenced_up_to_a_day() {
     let mut group = TestGroup::new(7, &SlotSet::full());
     let watch = |group: &mut TestGroup, now| {
         group.begin_entry(now);
-        let signs = parse_tokens(&group.call(&["WATCH", "{t}a"]));
-        signs.into_iter().next().flatten().expect("a sign")
+        let tokens = parse_tokens(&group.call(&["WATCH", "{t}a"]));
+        tokens.into_iter().next().flatten().expect("a sign")
     };
-    let marks = |group: &TestGroup| group.machine.tables().marker_count();
+    let marks = |group: &TestGroup| group.machine.tables().transient_count();
     let first = watch(&mut group, 1_000);
     assert_eq!(watch(&mut group, 1_000), first, "both rely on one");
-    let counts = (group.machine.key_count(), group.machine.once_count());
+    let counts = (group.machine.key_count(), group.machine.once_record_count());
     assert_eq!(counts, (0, 0), "a mark is neither");
     assert_eq!(group.call(&["UNWATCH", "{t}a", &first]), b"+OK\r\n");
     assert_eq!(group.call(&["UNWATCH", "{t}a", "7.0"]), b"+OK\r\n");

@@ -11,23 +11,23 @@ async fn intact_files() -> Files {
         write(&storage, GROUP, [entry(1, index, 7_000)]).await;
     }
     close_storage(storage).await;
-    let mut image = read_files(directory.path());
-    assert!(batch_offsets(&image["segment-2.log"]).len() > 1);
+    let mut files = read_files(directory.path());
+    assert!(batch_offsets(&files["segment-2.log"]).len() > 1);
     // A failed open must not even remove this temporary file.
-    image.insert("snapshot-1-0.snap.tmp".to_owned(), vec![1]);
-    image
+    files.insert("snapshot-1-0.snap.tmp".to_owned(), vec![1]);
+    files
 }
 
-async fn assert_refused(sound: &Files, file: &str, harm: impl FnOnce(&mut Files)) {
-    let mut harmed = sound.clone();
-    harm(&mut harmed);
-    let directory = restore_files(&harmed);
+async fn assert_refused(intact: &Files, file: &str, damage: impl FnOnce(&mut Files)) {
+    let mut damaged = intact.clone();
+    damage(&mut damaged);
+    let directory = restore_files(&damaged);
     assert_damaged(try_open(directory.path()).await, file);
-    assert!(read_files(directory.path()) == harmed, "damage to {file} has changed the directory");
+    assert!(read_files(directory.path()) == damaged, "damage to {file} has changed the directory");
 }
 
-async fn assert_change_refused(sound: &Files, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
-    assert_refused(sound, file, |image| change(image.get_mut(file).expect("a file"))).await;
+async fn assert_change_refused(intact: &Files, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
+    assert_refused(intact, file, |files| change(files.get_mut(file).expect("a file"))).await;
 }
 
 const SEGMENT_FILES: [&str; 3] = ["segment-0.log", "segment-1.log", "segment-2.log"];
@@ -35,15 +35,15 @@ const SEGMENT_FILES: [&str; 3] = ["segment-0.log", "segment-1.log", "segment-2.l
 #[test]
 fn detects_a_flipped_byte_in_any_header_or_batch() {
     run(async {
-        let sound = intact_files().await;
+        let intact = intact_files().await;
         for file in SEGMENT_FILES {
-            let bytes = &sound[file];
+            let bytes = &intact[file];
             let in_batches =
                 batch_offsets(bytes).into_iter().flat_map(|at| [at, at + 20, at + 5_000]);
             for at in [0, 8, 30].into_iter().chain(in_batches) {
                 // Skip zeros past the batch header, because they are the padding of a short batch.
                 if at % 4096 < 64 || bytes.get(at).is_some_and(|&byte| byte != 0) {
-                    assert_change_refused(&sound, file, |bytes| bytes[at] ^= 4).await;
+                    assert_change_refused(&intact, file, |bytes| bytes[at] ^= 4).await;
                 }
             }
         }
@@ -53,17 +53,17 @@ fn detects_a_flipped_byte_in_any_header_or_batch() {
 #[test]
 fn detects_a_missing_truncated_or_blank_segment() {
     run(async {
-        let sound = intact_files().await;
+        let intact = intact_files().await;
         for file in SEGMENT_FILES {
-            assert_refused(&sound, file, |image| _ = image.remove(file)).await;
+            assert_refused(&intact, file, |files| _ = files.remove(file)).await;
             for length in [0, 100, 60 << 10, 68 << 10] {
-                assert_change_refused(&sound, file, |bytes| bytes.resize(length, 0)).await;
+                assert_change_refused(&intact, file, |bytes| bytes.resize(length, 0)).await;
             }
-            assert_change_refused(&sound, file, |bytes| bytes[..512].fill(0)).await;
+            assert_change_refused(&intact, file, |bytes| bytes[..512].fill(0)).await;
         }
-        assert_change_refused(&sound, "segment-2.log", |bytes| bytes.fill(0)).await;
-        let lose_all = |image: &mut Files| image.retain(|name, _| !name.starts_with("segment"));
-        assert_refused(&sound, "segment-0.log", lose_all).await;
+        assert_change_refused(&intact, "segment-2.log", |bytes| bytes.fill(0)).await;
+        let lose_all = |files: &mut Files| files.retain(|name, _| !name.starts_with("segment"));
+        assert_refused(&intact, "segment-0.log", lose_all).await;
     });
 }
 
@@ -82,20 +82,20 @@ fn detects_a_missing_newest_segment_after_a_crash() {
 #[test]
 fn rejects_a_segment_of_another_directory() {
     run(async {
-        let (sound, mut other) = (intact_files().await, intact_files().await);
-        let stranger = other.remove("segment-1.log").unwrap();
-        assert_change_refused(&sound, "segment-1.log", |bytes| *bytes = stranger).await;
+        let (intact, mut other) = (intact_files().await, intact_files().await);
+        let foreign = other.remove("segment-1.log").unwrap();
+        assert_change_refused(&intact, "segment-1.log", |bytes| *bytes = foreign).await;
     });
 }
 
 #[test]
 fn detects_a_missing_truncated_or_changed_marker() {
     run(async {
-        let (sound, file) = (intact_files().await, "raft-host");
-        assert_refused(&sound, file, |image| _ = image.remove(file)).await;
-        for at in (0..sound[file].len()).step_by(3) {
-            assert_change_refused(&sound, file, |bytes| bytes[at] ^= 1).await;
-            assert_change_refused(&sound, file, |bytes| bytes.truncate(at)).await;
+        let (intact, file) = (intact_files().await, "raft-host");
+        assert_refused(&intact, file, |files| _ = files.remove(file)).await;
+        for at in (0..intact[file].len()).step_by(3) {
+            assert_change_refused(&intact, file, |bytes| bytes[at] ^= 1).await;
+            assert_change_refused(&intact, file, |bytes| bytes.truncate(at)).await;
         }
     });
 }
@@ -103,15 +103,15 @@ fn detects_a_missing_truncated_or_changed_marker() {
 #[test]
 fn a_missing_or_damaged_end_mark_is_rewritten() {
     run(async {
-        let mut sound = intact_files().await;
-        let mark = sound.remove("log-end").unwrap();
-        for harmed in [None, Some(&mark[..20]), Some(&[7; 8192][..])] {
-            sound.extend(harmed.map(|bytes| ("log-end".to_owned(), bytes.to_vec())));
-            let directory = restore_files(&sound);
+        let mut intact = intact_files().await;
+        let mark = intact.remove("log-end").unwrap();
+        for damaged in [None, Some(&mark[..20]), Some(&[7; 8192][..])] {
+            intact.extend(damaged.map(|bytes| ("log-end".to_owned(), bytes.to_vec())));
+            let directory = restore_files(&intact);
             close_storage(open_storage(directory.path()).await).await;
-            let anew = &read_files(directory.path())["log-end"];
-            assert_eq!(anew.len(), mark.len());
-            assert!(anew.chunks(4096).all(|slot| mark.chunks(4096).any(|it| it == slot)));
+            let rewritten = &read_files(directory.path())["log-end"];
+            assert_eq!(rewritten.len(), mark.len());
+            assert!(rewritten.chunks(4096).all(|slot| mark.chunks(4096).any(|it| it == slot)));
         }
     });
 }

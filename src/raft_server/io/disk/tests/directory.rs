@@ -69,8 +69,8 @@ fn edit_marker(marker: &[u8], from: &str, to: &str) -> Vec<u8> {
 #[test]
 fn the_marker_format_is_stable_and_later_versions_are_rejected() {
     run(async {
-        let mut image = new_storage_files().await;
-        let marker = image.get_mut("raft-host").unwrap();
+        let mut files = new_storage_files().await;
+        let marker = files.get_mut("raft-host").unwrap();
         let lines =
             str::from_utf8(marker).unwrap().lines().map(|line| match line.split_once(' ') {
                 Some((name @ ("incarnation" | "seed" | "checksum"), _)) => name,
@@ -88,7 +88,7 @@ fn the_marker_format_is_stable_and_later_versions_are_rejected() {
             checksum"#]]
         .assert_eq(&lines.collect::<Vec<_>>().join("\n"));
         *marker = edit_marker(marker, "sunstar-raft-host 1", "sunstar-raft-host 2");
-        assert_unusable(restore_files(&image).path(), NODE, "format version 2").await;
+        assert_unusable(restore_files(&files).path(), NODE, "format version 2").await;
     });
 }
 

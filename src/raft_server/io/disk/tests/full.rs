@@ -19,11 +19,11 @@ fn in_directory_with_timeout(test: impl AsyncFnOnce(&Path)) {
 }
 
 async fn open_fillable_storage(path: &Path) -> DiskStorage {
-    let check_room = |path: &Path| {
+    let check_space = |path: &Path| {
         let is_full = path.join(DISK_FULL_FLAG_FILE).exists();
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     };
-    let options = Options { check_room, idle_delay: Duration::from_millis(10), ..SMALL_OPTIONS };
+    let options = Options { check_space, idle_delay: Duration::from_millis(10), ..SMALL_OPTIONS };
     DiskStorage::open_with(path, NODE, options).await.expect("the storage opens")
 }
 

@@ -50,18 +50,18 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
     records.extend([entry(1, 1, 16_250), Record::Remove, RESET_RECORD, entry(2, 1, 9_000)]);
     records.push(entry(2, 2, 9_000));
     in_directory(async |path| {
-        let mut images = Vec::new();
+        let mut versions = Vec::new();
         for part in [&records[..durable], &records[durable..]] {
             let options = Options { segment_bytes: 68 << 10, ..SMALL_OPTIONS };
             let storage = DiskStorage::open_with(path, NODE, options).await.unwrap();
             write(&storage, GROUP, part.to_vec()).await;
             close_storage(storage).await;
-            images.push(read_files(path));
+            versions.push(read_files(path));
         }
         let (mut kept, mut states) = (durable, 0);
-        let written = &images[1]["segment-0.log"];
+        let written = &versions[1]["segment-0.log"];
         for cut in (16 << 10..written.len()).step_by(1536) {
-            let mut torn = images[0].clone();
+            let mut torn = versions[0].clone();
             torn.get_mut("segment-0.log").unwrap()[..cut].copy_from_slice(&written[..cut]);
             let torn = restore_files(&torn);
             let storage = open_storage(torn.path()).await;

@@ -29,7 +29,7 @@ const SMALL_OPTIONS: Options = Options {
     idle_delay: LONG_TIMEOUT,
     lock_timeout: LONG_TIMEOUT,
     is_direct: true,
-    check_room: |_| Ok(()),
+    check_space: |_| Ok(()),
 };
 
 /// The files of a directory, by name.
@@ -136,9 +136,9 @@ fn read_files(path: &Path) -> Files {
     file_names(path).into_iter().map(file).collect()
 }
 
-fn restore_files(image: &Files) -> TempDir {
+fn restore_files(files: &Files) -> TempDir {
     let directory = temp_dir();
-    for (name, bytes) in image {
+    for (name, bytes) in files {
         fs::write(directory.path().join(name), bytes).expect("a file");
     }
     directory

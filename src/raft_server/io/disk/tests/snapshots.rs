@@ -82,12 +82,12 @@ fn no_damaged_byte_is_returned() {
         let path = directory.join(SNAPSHOT_FILE);
         save_snapshot(&storage, GroupId(8), &chunks).await;
         save_snapshot(&storage, GROUP, &chunks).await;
-        let sound = fs::read(&path).unwrap();
-        let mut files = vec![[&sound[..], &[0; 8]].concat()];
+        let intact = fs::read(&path).unwrap();
+        let mut files = vec![[&intact[..], &[0; 8]].concat()];
         files.push(fs::read(directory.join("snapshot-8.snap")).unwrap());
-        for at in 0..sound.len() {
-            files.push(sound[..at].to_vec());
-            files.push_mut(sound.clone())[at] ^= 64;
+        for at in 0..intact.len() {
+            files.push(intact[..at].to_vec());
+            files.push_mut(intact.clone())[at] ^= 64;
         }
         for bytes in files {
             fs::write(&path, &bytes).unwrap();

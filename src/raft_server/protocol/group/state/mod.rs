@@ -1,7 +1,7 @@
 //! The structs that make up a replica's state. Their logic is in the parent directory's corresponding modules.
 
 pub(super) mod applying;
+pub(super) mod membership;
 pub(super) mod snapshots;
 pub(super) mod spills;
-pub(super) mod steering;
 pub(super) mod transfers;

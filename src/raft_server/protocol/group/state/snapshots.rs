@@ -9,26 +9,26 @@ use crate::api::error::{Error, Reason};
 use crate::protocol::calls::{Callback, ExportRequest};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
-use crate::protocol::image::StoredSnapshot;
+use crate::protocol::snapshot::StoredSnapshot;
 
-/// The least bytes of log between two snapshots, however many groups share the host.
+/// The minimum log growth between two snapshots, in bytes, however many groups share the host.
 const SNAPSHOT_GAP_BYTES_MIN: u64 = 16 << 10;
 
 /// How far the log may grow past the snapshot threshold while an on-disk machine syncs.
 const LOG_OVERRUN_BYTES: u64 = 64 << 20;
 
-pub(crate) struct Snapshots {
+pub(crate) struct SnapshotState {
     pub stored: StoredSnapshot,
     pub writing: WriteState,
     /// The followers that fetch a snapshot from here.
-    pub sendings: BTreeMap<NodeId, OutgoingSnapshot>,
-    pub laggards: BTreeMap<NodeId, LaggingMember>,
+    pub outgoing: BTreeMap<NodeId, OutgoingSnapshot>,
+    pub lagging: BTreeMap<NodeId, LaggingMember>,
     /// Bytes of the entries applied since the last snapshot began.
     pub log_bytes: u64,
     /// Whether the stored snapshot could not be read. A new snapshot of the intact in-memory state repairs that.
     pub is_unreadable: bool,
-    /// When a machine on disk syncs if no further entry comes, so that a restart need not apply its last commands again.
-    pub idle_at: Time,
+    /// When an idle on-disk state machine syncs, so that a restart need not reapply its last commands.
+    pub idle_sync_at: Time,
     /// The end of the backoff after a failed snapshot. Explicit requests ignore it.
     pub retry_at: Time,
     /// The pending snapshot requests, each with the merged index that the snapshot must cover.
@@ -55,16 +55,16 @@ pub(crate) enum WriteState {
     Abandoned,
 }
 
-impl Snapshots {
+impl SnapshotState {
     pub(crate) fn new(stored: StoredSnapshot) -> Self {
         Self {
             stored,
             writing: WriteState::Idle,
-            sendings: BTreeMap::new(),
-            laggards: BTreeMap::new(),
+            outgoing: BTreeMap::new(),
+            lagging: BTreeMap::new(),
             log_bytes: 0,
             is_unreadable: false,
-            idle_at: NEVER,
+            idle_sync_at: NEVER,
             retry_at: Time(0),
             waiters: Vec::new(),
             exports: Vec::new(),
@@ -78,11 +78,14 @@ impl Snapshots {
 
     /// Whether a snapshot is due. The log must reach the last snapshot's size, which bounds write amplification.
     pub(crate) fn is_due(&self, context: &Context) -> bool {
-        let usual = log_bytes_per_group(context).max(self.stored.bytes);
+        let threshold = log_bytes_per_group(context).max(self.stored.bytes);
         // Only a snapshot frees the log on a full disk.
-        let least =
-            if context.journal.is_full() { usual.min(SNAPSHOT_GAP_BYTES_MIN) } else { usual };
-        self.is_unreadable || self.log_bytes >= least || context.now >= self.idle_at
+        let least = if context.journal.is_full() {
+            threshold.min(SNAPSHOT_GAP_BYTES_MIN)
+        } else {
+            threshold
+        };
+        self.is_unreadable || self.log_bytes >= least || context.now >= self.idle_sync_at
     }
 
     /// Whether the log has grown far past the size at which a snapshot was due.
@@ -94,12 +97,12 @@ impl Snapshots {
     pub(crate) fn deadline(&self, context: &Context) -> Time {
         let own = match &self.writing {
             WriteState::Idle if self.is_due(context) => self.retry_at,
-            WriteState::Idle => self.idle_at,
+            WriteState::Idle => self.idle_sync_at,
             WriteState::Fetching(fetching) => fetching.deadline(),
             _ => NEVER,
         };
-        let reviews = self.laggards.values().map(|laggard| laggard.review_at);
-        self.sendings.values().map(OutgoingSnapshot::deadline).chain(reviews).fold(own, Time::min)
+        let checks = self.lagging.values().map(|member| member.check_at);
+        self.outgoing.values().map(OutgoingSnapshot::deadline).chain(checks).fold(own, Time::min)
     }
 
     pub(crate) fn close(mut self, reason: &Reason) {

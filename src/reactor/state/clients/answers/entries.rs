@@ -10,19 +10,19 @@ use sunstar_kv::{
 };
 use sunstar_raft as raft;
 use sunstar_wire::client::{
-    Answer, FLAG_MAY_OVERTAKE, ORDERED, OperationKind, Outcome, ReplyHead, Request, Status,
+    Answer, FLAG_MAY_OVERTAKE, FLAG_ORDERED, OperationKind, Outcome, ReplyHead, Request, Status,
     WriteBatch, parse_request,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::movement::Order;
 
-use super::{Answers, Header, SlotLocator, redirect_target};
+use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_target};
 use crate::convert;
 use crate::messages::requests::{Origin, Waiter};
+use crate::state::clients::blocked_clients::{self, SUSPEND_SESSION};
 use crate::state::clients::replies::Replies;
-use crate::state::clients::waits::{self, SUSPEND_SESSION};
 use crate::state::current_entry::{self, ApplyGuard};
-use crate::state::memory::gate::apply_size_limit;
+use crate::state::memory::apply_gate::apply_size_limit;
 use crate::state::movement::orders::ApplyTarget;
 use crate::state::skipping::{CommandId, EntryId};
 
@@ -45,7 +45,7 @@ pub(crate) struct EntryContext<'a> {
     /// The client of each frame in the entry. Empty on all replicas but the one that took the
     /// frames.
     pub waiters: &'a [Waiter],
-    pub context: Header,
+    pub context: ReplyContext,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,15 +92,15 @@ impl SuspendedEntry {
     }
 }
 
-impl Answers {
+impl CommandExecutor {
     /// Applies a command entry to `hosted`. Returns the suspended entry if the time slice ends first.
     pub(crate) fn apply(
         &mut self,
         hosted: ApplyTarget<'_>,
-        applying: EntryContext<'_>,
+        entry_context: EntryContext<'_>,
         replies: &mut Replies,
     ) -> Option<SuspendedEntry> {
-        let entry = applying.entry;
+        let entry = entry_context.entry;
         let _entered = ApplyGuard::new(entry_id(hosted.group, entry), &entry.payload, None);
         hosted.machine.set_limits(self.limits);
         if Order::only_advances_time(&entry.payload) && hosted.machine.rules().passes_time_alone() {
@@ -109,21 +109,21 @@ impl Answers {
             hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
         }
         apply_size_limit(hosted.machine, &entry.payload);
-        self.apply_from(hosted, applying, FramePosition::default(), None, replies)
+        self.apply_from(hosted, entry_context, FramePosition::default(), None, replies)
     }
 
     /// Resumes a suspended entry until it finishes or the time slice ends.
     pub(crate) fn resume_entry(
         &mut self,
         hosted: ApplyTarget<'_>,
-        applying: EntryContext<'_>,
+        entry_context: EntryContext<'_>,
         rest: SuspendedEntry,
         replies: &mut Replies,
     ) -> Option<SuspendedEntry> {
-        let entry = applying.entry;
+        let entry = entry_context.entry;
         let _entered =
             ApplyGuard::new(entry_id(hosted.group, entry), &entry.payload, rest.position);
-        self.apply_from(hosted, applying, rest.frame, Some(rest.task), replies)
+        self.apply_from(hosted, entry_context, rest.frame, Some(rest.task), replies)
     }
 
     /// Applies an entry's frames from `at` on. `task`: the suspended task of that frame, if it was
@@ -170,17 +170,17 @@ impl Answers {
     fn apply_frame(
         &mut self,
         hosted: &mut ApplyTarget<'_>,
-        applying: EntryContext<'_>,
+        entry_context: EntryContext<'_>,
         frame: &Frame<'_>,
         at: &mut FramePosition,
         task: Option<SuspendedTask<BatchResult>>,
     ) -> Progress<ReplyHead, SuspendedTask<BatchResult>> {
-        let mut head = applying.context.reply_head(0, Outcome::Ok);
+        let mut head = entry_context.context.reply_head(0, Outcome::Ok);
         match parse_request(frame) {
-            // The frame was proposed before its leader applied `Recovered`, after which the group must serve nothing.
+            // Reject a frame that was proposed before a forced recovery (`Recovered`) stopped the group from serving.
             Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
             Ok(Request::Write(batch)) => {
-                head.outcome = match self.apply_batch(hosted, applying, &batch, *at, task) {
+                head.outcome = match self.apply_batch(hosted, entry_context, &batch, *at, task) {
                     Progress::Done(result) => self.outcome_of_batch(result),
                     Progress::Suspended(task) => return Progress::Suspended(task),
                 };
@@ -243,12 +243,13 @@ impl Answers {
             Progress::Suspended(task) => return Progress::Suspended(task),
         };
         self.counters.deduplicated += deduplicated_count;
-        machine.drain_script_notes(origin.map(|_| self.builder.notes_mut()));
+        machine.drain_script_activity(origin.map(|_| self.builder.notes_mut()));
         if let Some(recipient) = recipient(machine) {
             for (answer, operation) in answers.iter().zip(batch.operations()) {
                 // Most replies can be built from the result alone, without looking at the command.
-                let needs_it = answer.reply.is_some() || answer.status == kv::Status::WrongSlot;
-                let command = needs_it.then(|| convert::command_of(&operation)).flatten();
+                let needs_command =
+                    answer.reply.is_some() || answer.status == kv::Status::WrongSlot;
+                let command = needs_command.then(|| convert::command_of(&operation)).flatten();
                 self.push_write(&recipient, command, answer);
             }
         }
@@ -335,7 +336,7 @@ fn start(
     })
 }
 
-/// Executes a frame of writes whose first command is at `first`, and passes each answer to `tell`. `terms` is the
+/// Executes a frame of writes whose first command is at `first`, and passes each answer to `on_answer`. `terms` is the
 /// `expected` field of the frame's first call, with its owner and limits. The commands in `skipped` are rejected.
 fn execute_writes<'b>(
     machine: &mut Machine,
@@ -343,18 +344,17 @@ fn execute_writes<'b>(
     terms: &[u8],
     first: Position,
     skipped: &[CommandId],
-    mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
+    mut on_answer: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) -> Result<(), SessionError> {
     if batch.session == SUSPEND_SESSION {
-        waits::suspend_blocked(machine, batch);
+        blocked_clients::suspend_blocked(machine, batch);
     }
-    let has = |flag| {
-        move |place: Position| batch.has_flag((place.position - first.position) as usize, flag)
-    };
-    let (follows, is_apart) = (has(ORDERED), has(FLAG_MAY_OVERTAKE));
+    let has =
+        |flag| move |at: Position| batch.has_flag((at.position - first.position) as usize, flag);
+    let (follows, may_overtake) = (has(FLAG_ORDERED), has(FLAG_MAY_OVERTAKE));
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
     session.set_dependencies(&follows);
-    session.set_sequence_starts(&is_apart);
+    session.set_ordered_run_starts(&may_overtake);
     session.set_staging_owner(owner_of(terms));
     if let Some(bytes) = string_max_of(terms) {
         session.limit_string_length(bytes);
@@ -362,44 +362,43 @@ fn execute_writes<'b>(
     let commands = batch.operations().map(|operation| convert::command_of(&operation));
     let mut position = first.position;
     current_entry::set_command_position(Some(position));
-    let mut tell = |command, answer| {
-        tell(command, answer);
+    let mut on_answer = |command, answer| {
+        on_answer(command, answer);
         position += u32::from(!batch.atomic);
         current_entry::set_command_position(Some(position));
     };
     if batch.atomic && !skipped.iter().any(|id| id.position == first.position) {
         let commands: Vec<_> = commands.collect();
         let answers = session.apply_atomic(first, &commands);
-        commands.into_iter().zip(answers).for_each(|(command, answer)| tell(command, answer));
+        commands.into_iter().zip(answers).for_each(|(command, answer)| on_answer(command, answer));
     } else if skipped.is_empty() {
-        session.apply_all(first, commands, tell);
+        session.apply_all(first, commands, on_answer);
     } else {
-        execute_skipping(&mut session, batch, first, skipped, &mut tell);
+        execute_skipping(&mut session, batch, first, skipped, &mut on_answer);
     }
     current_entry::set_command_position(None);
     Ok(())
 }
 
-/// Executes a frame of an entry that has skipped commands. An atomic batch comes here only to be
-/// skipped whole.
+/// Executes a frame, except the commands in `--skip-commands`. An atomic batch is only passed here to skip it whole.
 #[cold]
 fn execute_skipping<'b>(
     session: &mut kv::Batch<'_>,
     batch: &WriteBatch<'b>,
     first: Position,
     skipped: &[CommandId],
-    mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
+    mut on_answer: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) {
     for (operation, position) in batch.operations().zip(first.position..) {
-        let (place, command) = (Position { position, ..first }, convert::command_of(&operation));
+        let (at, command) = (Position { position, ..first }, convert::command_of(&operation));
         let id = skipped.iter().find(|id| id.position == position);
         if let Some(id) = id {
             tracing::warn!(group = %id.entry.group, %id, "a command is skipped, as --skip-commands says");
         }
         let is_skipped = id.is_some() || batch.atomic;
         let answer =
-            if is_skipped { session.skip(place, command) } else { session.apply(place, command) };
-        tell(command, answer);
+            if is_skipped { session.skip(at, command) } else { session.apply(at, command) };
+        on_answer(command, answer);
     }
 }
 

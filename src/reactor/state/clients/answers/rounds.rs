@@ -11,9 +11,9 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{self, Frame};
 
-use super::{Answers, Header, SlotLocator, redirect_target};
+use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_target};
 use crate::convert;
-use crate::state::clients::reads::Batch;
+use crate::state::clients::reads::ReadRound;
 use crate::state::clients::replies::Replies;
 
 /// A suspended frame of reads.
@@ -44,7 +44,7 @@ impl PausedRead {
     }
 }
 
-impl Answers {
+impl CommandExecutor {
     /// Answers a round of reads from `machine` at log time `now`; their read index must be applied. With `rest`,
     /// resumes only the suspended frame.
     pub(crate) fn read(
@@ -52,8 +52,8 @@ impl Answers {
         machine: &mut Machine,
         locator: SlotLocator<'_>,
         now: WallTime,
-        (round, mut rest): (&mut Batch, Option<PausedRead>),
-        context: Header,
+        (round, mut rest): (&mut ReadRound, Option<PausedRead>),
+        context: ReplyContext,
         replies: &mut Replies,
     ) -> RoundProgress {
         let is_resumed = rest.is_some();
@@ -120,7 +120,7 @@ impl Answers {
         match progress {
             Progress::Done((builder, read)) => {
                 self.builder = builder;
-                machine.drain_script_notes(Some(self.builder.notes_mut()));
+                machine.drain_script_activity(Some(self.builder.notes_mut()));
                 Progress::Done(read)
             }
             Progress::Suspended(task) => Progress::Suspended(PausedRead(task)),
@@ -182,16 +182,16 @@ fn execute_gets<'a>(
 ) {
     let (applied, ..) = machine.applied();
     // The client refetches an oversized value, so later reads must be retried too, or they would see an older state.
-    let mut is_cut = false;
+    let mut is_truncated = false;
     machine.get_all(operations.clone().map(|operation| operation.key), |value| {
         let operation = operations.next().expect("a value for each of them");
         match value {
-            _ if is_cut => builder.push(answer(Status::ReplyFull, 0, applied), None),
+            _ if is_truncated => builder.push(answer(Status::ReplyFull, 0, applied), None),
             Ok(value) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
             Err(kv::Status::WrongSlot) => builder
                 .push(wrong_slot(&operation, applied), Some(&machine.locks_for_get(operation.key))),
             Err(status) => {
-                is_cut = status == kv::Status::ValueTooLarge;
+                is_truncated = status == kv::Status::ValueTooLarge;
                 builder.push(answer(convert::status_to_wire(status), 0, applied), None);
             }
         }

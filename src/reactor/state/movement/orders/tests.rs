@@ -12,7 +12,7 @@ const OTHER_GROUP: GroupId = GroupId(2);
 /// A group that serves slots 0 to 9 in epoch 1, and its log.
 struct TestGroup {
     machine: Machine,
-    slots: GroupState,
+    slots: GroupSlots,
     map: ShardMap,
 }
 
@@ -21,7 +21,7 @@ impl TestGroup {
         let served: SlotSet = (0..10).map(slot).collect();
         let map = initial_map(1, 2);
         let mut machine = Machine::new(GROUP, &served);
-        let slots = GroupState::converged_at(1);
+        let slots = GroupSlots::converged_at(1);
         machine.set_host_metadata(slots.encode());
         Self { machine, slots, map }
     }
@@ -38,7 +38,7 @@ impl TestGroup {
         let Self { machine, slots, map } = self;
         let shard_master = &mut MasterState::default();
         ApplyTarget { group: GROUP, machine, slots, shard_master, map }.apply_control_frame(&frame);
-        let mut read = GroupState::load(&self.machine).expect("of our own making");
+        let mut read = GroupSlots::load(&self.machine).expect("of our own making");
         read.copy_change_count(&self.slots);
         assert_eq!(read, self.slots, "what is kept and what is worked with are the same");
         let changed = self.machine.state_hash() != before.0;
@@ -81,8 +81,8 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
         let mut source = Machine::new(OTHER_GROUP, &[slot(number)].into_iter().collect());
         source.begin_entry(Index(1), Term(1), WallTime(0));
         source.freeze_slot(slot(number)).expect("served");
-        let mut pieces = source.export(slot(number)).expect("frozen").all_chunks(since);
-        let bytes = &pieces.next_piece(100).expect("one at least")[..];
+        let mut chunks = source.export(slot(number)).expect("frozen").all_chunks(since);
+        let bytes = &chunks.next_piece(100).expect("one at least")[..];
         assert!(!host.apply(&Order::Piece { epoch: 2, bytes }), "of another epoch");
         assert!(host.apply(&Order::Piece { epoch: 3, bytes }));
         assert!(!host.apply(&Order::Serve { epoch: 2, slot: slot(number), transfer: since }));
@@ -105,13 +105,13 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
 #[test]
 fn an_epoch_that_does_not_fit_changes_nothing() {
     let mut host = TestGroup::new();
-    let odd = [
+    let invalid = [
         (vec![slot_run(9, 10, OTHER_GROUP)], vec![]),
         (vec![], vec![slot_run(9, 10, OTHER_GROUP)]),
         (vec![slot_run(20, 20, OTHER_GROUP)], vec![slot_run(20, 20, OTHER_GROUP)]),
         (vec![slot_run(20, 20, OTHER_GROUP), slot_run(5, 5, NO_GROUP)], vec![]),
     ];
-    for (gained, lost) in odd {
+    for (gained, lost) in invalid {
         assert!(!host.apply(&begin_epoch(2, gained, lost)));
     }
     assert_eq!(host.state(20), SlotState::Absent);
@@ -140,9 +140,10 @@ fn a_request_for_an_unserved_slot_is_redirected() {
     let mut host = TestGroup::new();
     let (from, to) = (GroupId(7), GroupId(8));
     host.apply(&begin_epoch(2, vec![slot_run(20, 20, from)], vec![slot_run(3, 3, to)]));
-    let of = |host: &TestGroup, number| host.slots.redirect_target(GROUP, slot(number), &host.map);
-    assert_eq!((of(&host, 20), of(&host, 3)), (from, to));
+    let redirect =
+        |host: &TestGroup, number| host.slots.redirect_target(GROUP, slot(number), &host.map);
+    assert_eq!((redirect(&host, 20), redirect(&host, 3)), (from, to));
     let elsewhere = 16_000;
-    assert_eq!(of(&host, elsewhere), OTHER_GROUP, "whom the map names");
-    assert_eq!(of(&host, 30), NO_GROUP, "the map names this group: it knows no better");
+    assert_eq!(redirect(&host, elsewhere), OTHER_GROUP, "whom the map names");
+    assert_eq!(redirect(&host, 30), NO_GROUP, "the map names this group: it knows no better");
 }

@@ -14,7 +14,7 @@ fn the_encoded_state_round_trips() {
     let served = [slot(7), slot(8)].into_iter().collect::<SlotSet>();
     let mut machine = Machine::new(GROUP, &served);
     machine.begin_entry(Index(4), Term(1), WallTime(1));
-    let mut state = GroupState::converged_at(3);
+    let mut state = GroupSlots::converged_at(3);
     state.begin_epoch(4, &[slot_run(0, 2, 5), slot_run(9, 9, 6)], &[slot_run(7, 7, 5)]);
     machine.begin_import(slot(1)).expect("absent");
     for number in [0, 1, 2, 7, 9] {
@@ -23,32 +23,32 @@ fn the_encoded_state_round_trips() {
     assert_eq!((state.source_of(slot(9)), state.source_of(slot(3))), (Some(GroupId(6)), None));
     assert_eq!((state.target_of(slot(7)), state.target_of(slot(8))), (Some(GroupId(5)), None));
     machine.set_host_metadata(state.encode());
-    let mut read = GroupState::load(&machine).expect("as written");
+    let mut read = GroupSlots::load(&machine).expect("as written");
     read.copy_change_count(&state);
     assert_eq!(read, state);
-    assert_eq!(GroupState::load(&Machine::new(GROUP, &served)), Ok(GroupState::default()));
+    assert_eq!(GroupSlots::load(&Machine::new(GROUP, &served)), Ok(GroupSlots::default()));
 }
 
 #[test]
 fn malformed_bytes_are_rejected() {
-    let mut state = GroupState::converged_at(3);
+    let mut state = GroupSlots::converged_at(3);
     state.begin_epoch(4, &[slot_run(0, 2, 5), slot_run(9, 9, 6)], &[slot_run(7, 7, 5)]);
     let good = state.encode();
     for length in 1..good.len() {
-        let cut = GroupState::decode(&good[..length]);
-        assert_eq!(cut, Err(StateError::WrongLength(length)));
+        let truncated = GroupSlots::decode(&good[..length]);
+        assert_eq!(truncated, Err(StateError::WrongLength(length)));
     }
-    let with = |at: usize, byte: u8| {
+    let with_byte = |at: usize, byte: u8| {
         let mut bytes = good.to_vec();
         bytes[at] = byte;
-        GroupState::decode(&bytes).map(|_| ())
+        GroupSlots::decode(&bytes).map(|_| ())
     };
-    assert_eq!(with(0, 9), Err(StateError::UnknownFormat(9)));
-    assert_eq!(with(20, 4), Err(StateError::WrongLength(good.len())));
-    assert_eq!(with(HEADER_BYTES_V1, 3), Err(StateError::BadRange { first: 3, last: 2 }));
-    assert_eq!(with(HEADER_BYTES_V1 + 8, 2), Err(StateError::BadRange { first: 2, last: 9 }));
+    assert_eq!(with_byte(0, 9), Err(StateError::UnknownFormat(9)));
+    assert_eq!(with_byte(20, 4), Err(StateError::WrongLength(good.len())));
+    assert_eq!(with_byte(HEADER_BYTES_V1, 3), Err(StateError::BadRange { first: 3, last: 2 }));
+    assert_eq!(with_byte(HEADER_BYTES_V1 + 8, 2), Err(StateError::BadRange { first: 2, last: 9 }));
     assert_eq!(
-        with(HEADER_BYTES_V1 + 11, 64),
+        with_byte(HEADER_BYTES_V1 + 11, 64),
         Err(StateError::BadRange { first: 9, last: 16_393 })
     );
 }
@@ -64,13 +64,13 @@ fn adjacent_slots_of_one_group_form_a_run() {
 #[test]
 fn a_halt_is_encoded_with_the_state() {
     let mut machine = Machine::new(GROUP, &SlotSet::new());
-    let mut state = GroupState::converged_at(3);
+    let mut state = GroupSlots::converged_at(3);
     let lost_groups = vec![GroupId(2), GroupId(9)];
     state.set_halt(MigrationHalt { round: 7, index: Index(11), may_lack_data: true, lost_groups });
-    let annex = state.encode();
-    machine.set_host_metadata(annex.clone());
-    let mut read = GroupState::load(&machine).expect("as written");
+    let metadata = state.encode();
+    machine.set_host_metadata(metadata.clone());
+    let mut read = GroupSlots::load(&machine).expect("as written");
     read.copy_change_count(&state);
     assert_eq!(read, state);
-    assert_eq!(MigrationHalt::decode(&annex[..30]), Err(StateError::WrongLength(30)));
+    assert_eq!(MigrationHalt::decode(&metadata[..30]), Err(StateError::WrongLength(30)));
 }

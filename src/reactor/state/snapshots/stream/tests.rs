@@ -7,7 +7,7 @@ use sunstar_base::{
 use sunstar_kv::{Command, Operation, Position};
 
 use super::*;
-use crate::state::movement::state::GroupState;
+use crate::state::movement::state::GroupSlots;
 
 const GROUP: GroupId = GroupId(5);
 
@@ -22,7 +22,7 @@ fn log_owner() -> wal::LogOwner {
 
 /// Returns the encoded slot state of a group in its first epoch.
 fn encoded_slot_state() -> Bytes {
-    GroupState::converged_at(1).encode()
+    GroupSlots::converged_at(1).encode()
 }
 
 /// Builds a state with three keys in two slots, a session with three results, an idle session, and slot metadata.
@@ -40,8 +40,8 @@ fn sample_machine(version: ClusterVersion) -> Machine {
     ];
     for (position, operation) in (0..).zip(operations) {
         let sequence = Sequence(3 + 2 * u64::from(position));
-        let place = Position { index: Index(0x42), position };
-        batch.apply(place, Some(Command { sequence, operation }));
+        let at = Position { index: Index(0x42), position };
+        batch.apply(at, Some(Command { sequence, operation }));
     }
     machine.set_host_metadata(encoded_slot_state());
     machine
@@ -74,9 +74,9 @@ fn check_example(version: ClusterVersion, file: &ExpectFile, example: &str) {
     let mut stream = SnapshotStream::new(log_owner(), GROUP, &machine, &configuration);
     let (mut written, mut last) = (Vec::new(), false);
     while !last {
-        let piece;
-        (piece, last) = stream.next_chunk();
-        written.extend(piece);
+        let chunk;
+        (chunk, last) = stream.next_chunk();
+        written.extend(chunk);
     }
     file.assert_eq(&hex_dump::of(&written));
 

@@ -26,14 +26,14 @@ impl TestLog {
         bench
     }
 
-    fn stage(&mut self, group: GroupId, by: StagingRole) {
+    fn stage(&mut self, group: GroupId, role: StagingRole) {
         let index = &mut self.last_indices[group.0 as usize];
         *index = index.next();
         let (term, timestamp, kind) = (Term(1), WallTime(index.0), raft::EntryKind::Command);
         let mut output = raft::Output::default();
         let (index, payload) = (*index, Bytes::default());
         output.entries.push(raft::Entry { term, index, timestamp, kind, payload });
-        self.persistence.stage(group, &mut output, by);
+        self.persistence.stage(group, &mut output, role);
     }
 
     /// Returns the groups whose entries have become durable.

@@ -11,17 +11,17 @@ use std::time::Duration;
 use sunstar_client::Reply;
 use sunstar_rdb::{Item, Record, Value};
 
-use super::{BATCH_INTERVAL, Event, Follower, Pass, Phase};
+use super::{BATCH_INTERVAL, Follower, FollowerEvent, Pass, Phase};
 use crate::libraries::Libraries;
-use crate::live::changes::{Changes, KeyState};
+use crate::live::changes::{KeyState, PendingChanges};
 use crate::live::connection::{Connection, IDLE_TIMEOUT, into_strings};
+use crate::live::cutover::{CutoverMonitor, TargetPhase};
+use crate::live::error::{LiveError, is_command_denied};
 use crate::live::error_code::ErrorCode;
 use crate::live::fetch::Fetcher;
+use crate::live::flush_detector::FlushDetector;
 use crate::live::notifications::{EventCoverage, Notification, Subscription};
-use crate::live::switch::{CutoverMonitor, TargetPhase};
 use crate::live::topology::{Role, info_field};
-use crate::live::trouble::{LiveError, is_command_denied};
-use crate::live::witnesses::FlushDetector;
 use crate::skipped::{Reason, Skip, SkipOrigin};
 
 /// How long to wait for events between `SCAN` steps. A socket's read timeout cannot be zero.
@@ -31,10 +31,10 @@ const ROUNDS_PER_FLUSH_CHECK: u64 = 40;
 /// The number of databases to probe if the source does not list them.
 const DATABASES_MAX: u64 = 1 << 10;
 
-struct Scan {
+struct ScanState {
     fetcher: Fetcher,
     subscription: Option<Subscription>,
-    changes: Changes,
+    changes: PendingChanges,
     flush_detector: FlushDetector,
 }
 
@@ -51,10 +51,15 @@ struct CopyState {
 
 impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
-    pub(super) fn import_by_scan(&mut self, switch: &mut CutoverMonitor) -> Result<(), LiveError> {
-        let (fetcher, changes) = (self.open_fetcher()?, Changes::new(self.job.selection.databases));
-        let mut scan =
-            Scan { fetcher, subscription: None, changes, flush_detector: FlushDetector::default() };
+    pub(super) fn import_by_scan(&mut self, cutover: &mut CutoverMonitor) -> Result<(), LiveError> {
+        let (fetcher, changes) =
+            (self.open_fetcher()?, PendingChanges::new(self.job.selection.databases));
+        let mut scan = ScanState {
+            fetcher,
+            subscription: None,
+            changes,
+            flush_detector: FlushDetector::default(),
+        };
         if self.job.options.dry_run {
             self.read_all_databases(&mut scan, Pass::Checking)?;
             self.enter_phase(Phase::Finished);
@@ -67,7 +72,7 @@ impl Follower<'_> {
         scan.subscription = Subscription::open(&self.shard.primary)?;
         let mut copied: Option<CopyState> = None;
         for round in (0..).take_while(|_| !self.job.should_stop.load(Ordering::Relaxed)) {
-            let goal = self.target_phase(switch, &mut scan.fetcher.source)?;
+            let goal = self.target_phase(cutover, &mut scan.fetcher.source)?;
             self.verify_source(&mut scan.fetcher.source)?;
             let event_coverage = EventCoverage::sample(&mut scan.fetcher.source)?;
             let gap = self.event_gap_reason(&scan, &event_coverage);
@@ -123,7 +128,7 @@ impl Follower<'_> {
     }
 
     /// Returns why keyspace events may miss writes, or `None` if they are complete.
-    fn event_gap_reason(&self, scan: &Scan, coverage: &EventCoverage) -> Option<&'static str> {
+    fn event_gap_reason(&self, scan: &ScanState, coverage: &EventCoverage) -> Option<&'static str> {
         let is_trusted = self.job.options.trust_events;
         match self.job.topology.role {
             _ if scan.subscription.is_none() => Some("refuses PSUBSCRIBE"),
@@ -143,7 +148,7 @@ impl Follower<'_> {
         }
     }
 
-    fn copy_by_scan(&mut self, scan: &mut Scan, gap: Option<&str>) -> Result<(), LiveError> {
+    fn copy_by_scan(&mut self, scan: &mut ScanState, gap: Option<&str>) -> Result<(), LiveError> {
         self.begin_copy(
             "it is flushed, or drops the import's subscription, before each copy is complete: raise its \
              client-output-buffer-limit for pubsub, and import again with --flush",
@@ -157,7 +162,7 @@ impl Follower<'_> {
     }
 
     /// Samples each database's keys with the first `SCAN` step, which returns mostly the same keys each time.
-    fn sample_keys(&self, scan: &mut Scan) -> Result<(), LiveError> {
+    fn sample_keys(&self, scan: &mut ScanState) -> Result<(), LiveError> {
         let all = list_databases(&mut scan.fetcher)?.into_iter();
         let listing = all.filter_map(|it| self.job.selection.databases.find(it)).map(|database| {
             scan.fetcher.select_database(database.into())?;
@@ -167,7 +172,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    fn recopy_maybe_flushed(&mut self, scan: &mut Scan) -> Result<(), LiveError> {
+    fn recopy_maybe_flushed(&mut self, scan: &mut ScanState) -> Result<(), LiveError> {
         let (primary, keys) = (&self.shard.primary, self.status.keys);
         for database in scan.flush_detector.maybe_flushed.clone() {
             eprintln!(
@@ -183,7 +188,7 @@ impl Follower<'_> {
     }
 
     /// Applies the keyspace events of all writes that the source has executed so far.
-    fn catch_up(&mut self, scan: &mut Scan, goal: TargetPhase) -> Result<(), LiveError> {
+    fn catch_up(&mut self, scan: &mut ScanState, goal: TargetPhase) -> Result<(), LiveError> {
         self.idle_since = self.clock.now();
         if let Some(subscription) = &mut scan.subscription {
             subscription.send_barrier()?;
@@ -200,8 +205,8 @@ impl Follower<'_> {
     }
 
     /// Applies one batch of keyspace events. Returns whether the subscription's barrier was reached.
-    fn apply_events(&mut self, scan: &mut Scan, timeout: Duration) -> Result<bool, LiveError> {
-        let Scan { fetcher, subscription: Some(subscription), changes, flush_detector } = scan
+    fn apply_events(&mut self, scan: &mut ScanState, timeout: Duration) -> Result<bool, LiveError> {
+        let ScanState { fetcher, subscription: Some(subscription), changes, flush_detector } = scan
         else {
             return Ok(true);
         };
@@ -215,7 +220,7 @@ impl Follower<'_> {
             has_barrier = notice == Notification::Barrier;
             if let Notification::Changed { database, key, is_removal } = notice {
                 if let Some(database) = self.job.selection.databases.find(database) {
-                    flush_detector.note_event(database, &key);
+                    flush_detector.record_event(database, &key);
                 }
                 changes.add_event(database, &key, is_removal);
             }
@@ -225,9 +230,9 @@ impl Follower<'_> {
         Ok(has_barrier)
     }
 
-    fn read_all_databases(&mut self, scan: &mut Scan, pass: Pass) -> Result<(), LiveError> {
+    fn read_all_databases(&mut self, scan: &mut ScanState, pass: Pass) -> Result<(), LiveError> {
         self.status.keys = 0;
-        self.send_event(Event::SnapshotStarted);
+        self.send_event(FollowerEvent::SnapshotStarted);
         self.enter_phase(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
         for database in list_databases(&mut scan.fetcher)? {
             self.read_database(scan, database, pass)?;
@@ -238,7 +243,7 @@ impl Follower<'_> {
     /// Scans one database. Applies keyspace events between steps, or they would pile up in the source.
     fn read_database(
         &mut self,
-        scan: &mut Scan,
+        scan: &mut ScanState,
         database: u64,
         pass: Pass,
     ) -> Result<(), LiveError> {
@@ -304,14 +309,17 @@ impl Follower<'_> {
                 };
                 if has_any && !std::mem::replace(&mut self.function_list_denied, true) {
                     let reason = Reason::BadLibrary("the source refuses FUNCTION LIST".to_owned());
-                    self.send_event(Event::Skipped(Skip { reason, name: b"*".into() }, origin));
+                    self.send_event(FollowerEvent::Skipped(
+                        Skip { reason, name: b"*".into() },
+                        origin,
+                    ));
                 }
             }
             reply => return Err(LiveError::bad_reply("FUNCTION", &reply)),
         }
         if libraries != self.libraries {
             self.libraries = libraries;
-            self.send_event(Event::FunctionLibraries(self.libraries.clone()));
+            self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
         }
         Ok(())
     }
@@ -329,7 +337,7 @@ fn list_databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, LiveError> {
         match fetcher.select_database(database) {
             Ok(()) => all.push(database),
             Err(LiveError::Permanent(_) | LiveError::SourceChanged(_)) => break,
-            Err(trouble) => return Err(trouble),
+            Err(error) => return Err(error),
         }
     }
     Ok(all)

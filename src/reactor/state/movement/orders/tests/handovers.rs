@@ -1,13 +1,13 @@
 //! Moves one slot among three groups that adopt any later map at any time, while any message may be redelivered.
 
-use super::super::super::legs::SlotMove;
-use super::super::super::state::HandoverVerdict;
+use super::super::super::slot_moves::SlotMove;
+use super::super::super::state::HandoverStatus;
 use super::*;
 
 /// A message that a group has sent, with its recipient.
 enum SentMessage {
-    Piece { to: GroupId, epoch: u64, bytes: Vec<u8>, arrival: Index },
-    Verdict { to: usize, handover: SlotMove, verdict: HandoverVerdict },
+    Chunk { to: GroupId, epoch: u64, bytes: Vec<u8>, import_id: Index },
+    Verdict { to: usize, handover: SlotMove, verdict: HandoverStatus },
 }
 
 struct Model {
@@ -50,47 +50,51 @@ impl Model {
         });
     }
 
-    /// Freezes the slot if it is leaving, exports it, and queries the destination's verdict.
+    /// Freezes the slot if it is leaving, exports it, and asks whether the destination has taken it over.
     fn export_slot(&mut self, at: usize) {
         let epoch = self.hosts[at].slots.epoch();
         self.hosts[at].apply(&Order::Freeze { epoch, slot: slot(0) });
-        let giver = &self.hosts[at];
-        let SlotState::Frozen { .. } = giver.state(0) else { return };
-        let handover = giver.slots.handover_of(slot(0)).expect("frozen for somebody");
-        let taker = &self.hosts[handover.group.0 as usize - 1];
-        let verdict = taker.slots.handover_verdict(slot(0), handover.epoch, &taker.machine);
+        let source = &self.hosts[at];
+        let SlotState::Frozen { .. } = source.state(0) else { return };
+        let handover = source.slots.handover_of(slot(0)).expect("frozen for somebody");
+        let destination = &self.hosts[handover.group.0 as usize - 1];
+        let verdict =
+            destination.slots.handover_status(slot(0), handover.epoch, &destination.machine);
         self.messages.push(SentMessage::Verdict { to: at, handover, verdict });
-        if let SlotState::Arriving(arrival) = taker.state(0) {
-            let mut pieces = giver.machine.export(slot(0)).expect("frozen").all_chunks(arrival.id);
-            let bytes = pieces.next_piece(100).expect("one at least");
+        if let SlotState::Arriving(arrival) = destination.state(0) {
+            let mut chunks = source.machine.export(slot(0)).expect("frozen").all_chunks(arrival.id);
+            let bytes = chunks.next_piece(100).expect("one at least");
             let SlotMove { group: to, epoch } = handover;
-            self.messages.push(SentMessage::Piece { to, epoch, bytes, arrival: arrival.id });
+            self.messages.push(SentMessage::Chunk { to, epoch, bytes, import_id: arrival.id });
         }
     }
 
     fn deliver(&mut self, nth: usize) {
         let slot = slot(0);
         match self.messages[nth] {
-            SentMessage::Piece { to, epoch, ref bytes, arrival } => {
-                let taker = &mut self.hosts[to.0 as usize - 1];
-                if taker.apply(&Order::Piece { epoch, bytes }) {
-                    self.serve_count +=
-                        u32::from(taker.apply(&Order::Serve { epoch, slot, transfer: arrival }));
+            SentMessage::Chunk { to, epoch, ref bytes, import_id } => {
+                let destination = &mut self.hosts[to.0 as usize - 1];
+                if destination.apply(&Order::Piece { epoch, bytes }) {
+                    self.serve_count += u32::from(destination.apply(&Order::Serve {
+                        epoch,
+                        slot,
+                        transfer: import_id,
+                    }));
                 }
             }
             SentMessage::Verdict { to, handover: of, verdict } => {
-                let giver = &mut self.hosts[to];
-                let SlotState::Frozen { log_index: freeze_index } = giver.state(0) else { return };
+                let source = &mut self.hosts[to];
+                let SlotState::Frozen { log_index: freeze_index } = source.state(0) else { return };
                 match verdict {
-                    _ if giver.slots.handover_of(slot) != Some(of) => {}
-                    HandoverVerdict::Taken => {
-                        assert!(giver.apply(&Order::Drop { epoch: of.epoch, slot, freeze_index }));
+                    _ if source.slots.handover_of(slot) != Some(of) => {}
+                    HandoverStatus::Taken => {
+                        assert!(source.apply(&Order::Drop { epoch: of.epoch, slot, freeze_index }));
                     }
-                    HandoverVerdict::Refused => {
+                    HandoverStatus::Refused => {
                         self.thaw_count +=
-                            u32::from(giver.apply(&Order::Thaw { slot, freeze_index }));
+                            u32::from(source.apply(&Order::Thaw { slot, freeze_index }));
                     }
-                    HandoverVerdict::Fetching | HandoverVerdict::EpochNotReached => {}
+                    HandoverStatus::Fetching | HandoverStatus::EpochNotReached => {}
                 }
             }
         }
@@ -107,22 +111,22 @@ fn a_slot_is_neither_served_twice_nor_lost_whichever_epochs_groups_skip() {
     for seed in 0..150 {
         let (mut model, mut random) = (Model::new(), fastrand::Rng::with_seed(seed));
         for _ in 0..400 {
-            let (at, epochs, said) = (random.usize(..3), model.owners.len(), model.messages.len());
+            let (at, epochs, sent) = (random.usize(..3), model.owners.len(), model.messages.len());
             match random.u32(..12) {
                 0 => model.owners.push(at),
                 1..5 => model.adopt(at, random.usize(epochs - 2..epochs)),
-                5..8 if said > 0 => model.deliver(random.usize(said.saturating_sub(5)..said)),
-                8 if said > 0 => model.deliver(random.usize(..said)),
+                5..8 if sent > 0 => model.deliver(random.usize(sent.saturating_sub(5)..sent)),
+                8 if sent > 0 => model.deliver(random.usize(..sent)),
                 _ => model.export_slot(at),
             }
             assert!(model.serving_hosts().len() <= 1, "seed {seed}: {:?}", model.serving_hosts());
         }
         let newest = model.owners.len() - 1;
         for at in (0..3).cycle().take(24) {
-            let said = model.messages.len();
+            let sent = model.messages.len();
             model.adopt(at, newest);
             model.export_slot(at);
-            (said..model.messages.len()).for_each(|nth| model.deliver(nth));
+            (sent..model.messages.len()).for_each(|nth| model.deliver(nth));
         }
         assert_eq!(model.serving_hosts(), [model.owners[newest]], "seed {seed}");
         assert!(model.hosts.iter().all(|host| !host.slots.has_moving_slots()), "seed {seed}");

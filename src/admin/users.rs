@@ -1,0 +1,106 @@
+//! The handlers of `/users` and `/reload`.
+
+use std::collections::BTreeMap;
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sunstar_acl::Edit;
+use sunstar_base::settings::ClusterSettings;
+use sunstar_reactor::{GroupError, GroupRefusal};
+use sunstar_resp::validate_setting;
+
+use super::context::Context;
+use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, result_response, text};
+use super::query::{Detail, Query, query};
+use super::reload::UnappliedSetting;
+
+/// The body of `POST /users`.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum UserOperation {
+    /// Creates or modifies a user, like `ACL SETUSER`.
+    Set {
+        /// The user's name.
+        name: String,
+        /// The ACL rules to apply.
+        rules: Vec<String>,
+    },
+    /// Deletes a user, like `ACL DELUSER`.
+    Delete {
+        /// The user's name.
+        name: String,
+    },
+    /// Stores settings for the whole cluster, all or none. They are checked as by `CONFIG SET`.
+    Configure {
+        /// The settings' values, by name.
+        settings: BTreeMap<String, String>,
+    },
+}
+
+pub(super) async fn handle_users(context: &Context<'_>) -> HttpResponse {
+    let source = query(context.inbox, Query::BackupSource).await;
+    json(StatusCode::OK, source.map(|it| it.users_and_settings).as_ref())
+}
+
+pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
+    let edit = match context.body("operation") {
+        Ok(UserOperation::Set { name, rules }) => {
+            Edit::Set(name.into(), rules.into_iter().map(Vec::from).collect())
+        }
+        Ok(UserOperation::Delete { name }) => Edit::Delete(vec![name.into()]),
+        Ok(UserOperation::Configure { settings }) => {
+            let source = query(context.inbox, Query::BackupSource).await;
+            if source.is_none_or(|it| it.users_and_settings.settings.is_none()) {
+                let message = "settings need version 5 of the cluster";
+                return reject(GroupError::Refused, message, "finish the upgrade");
+            }
+            let mut changes = ClusterSettings::default();
+            for (name, value) in &settings {
+                match validate_setting(name, value) {
+                    Ok((name, value)) => changes.set(name, &value),
+                    Err(reason) => {
+                        let remedy = "nothing was changed; the values are those of CONFIG SET";
+                        return reject(GroupError::Invalid, &format!("{name}: {reason}"), remedy);
+                    }
+                }
+            }
+            Edit::Configure(changes)
+        }
+        Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
+    };
+    let author = context.author.clone();
+    match query(context.inbox, |responder| Query::EditUsers { author, edit, responder }).await {
+        Some(Ok(deleted)) => result_response(&Ok(json!({ "deleted": deleted }))),
+        Some(Err(error)) => match error.split_once(' ') {
+            Some(("ERR", message)) => {
+                reject(GroupError::Invalid, message, "the rules are those of ACL SETUSER")
+            }
+            Some(("TRYAGAIN", message)) => reject(GroupError::NotReady, message, "try again"),
+            _ => text(StatusCode::GATEWAY_TIMEOUT, error),
+        },
+        None => text(StatusCode::GATEWAY_TIMEOUT, CORE_UNRESPONSIVE),
+    }
+}
+
+pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
+    let Some(reload) = query(inbox, Query::GetReloadJob).await else {
+        return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE);
+    };
+    let mut unchanged = match reload() {
+        Ok(unchanged) => unchanged,
+        Err(cause) => return reject(GroupError::Invalid, &cause, "nothing was changed"),
+    };
+    if query(inbox, Query::IsPasswordIgnored).await == Some(true) {
+        unchanged.push(UnappliedSetting::password());
+    }
+    // The status query acts as a barrier: each core answers it only after applying the new settings.
+    let report = query(inbox, |responder| Query::Status { detail: Detail::None, responder }).await;
+    let body = report.map(|report| json!({ "node": report.node, "unchanged": unchanged }));
+    json(StatusCode::OK, body.as_ref())
+}
+
+fn reject(reason: GroupError, message: &str, remedy: &str) -> HttpResponse {
+    let (message, remedy) = (message.to_owned(), remedy.to_owned());
+    result_response::<()>(&Err(GroupRefusal { reason, message, remedy }))
+}

@@ -1,0 +1,66 @@
+//! Format 2: a backup file compressed with Zstandard. Each file names its format, so a format 1 backup can be continued.
+
+use sunstar_base::checksum::crc32c;
+
+use crate::files::{Damage, FILE_BYTES_MAX, MAGIC};
+
+const FORMAT_VERSION: [u8; 4] = 2_u32.to_le_bytes();
+
+/// The compression level, at which one thread keeps up with several nodes at the default rate. From level 4 on,
+/// Zstandard may want a strategy that `.cargo/config.toml` leaves out of the build.
+const ZSTD_LEVEL: i32 = 3;
+
+/// Compresses the contents of a backup file.
+///
+/// # Panics
+/// If there is no memory.
+pub fn compress_file(part: &[u8]) -> Vec<u8> {
+    let frame = zstd::bulk::compress(part, ZSTD_LEVEL).expect("any bytes can be compressed");
+    let mut file = [&MAGIC[..], &FORMAT_VERSION, &frame].concat();
+    file.extend(crc32c(&file).to_le_bytes());
+    file
+}
+
+/// Decompresses a backup file. Returns other formats unchanged, for [`Verifier`](crate::Verifier) to check.
+///
+/// # Errors
+/// If it is damaged.
+pub fn decompress_file(file: Vec<u8>) -> Result<Vec<u8>, Damage> {
+    let Some((body, checksum)) = file.split_last_chunk() else { return Ok(file) };
+    let Some(frame) = body.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(&FORMAT_VERSION))
+    else {
+        return Ok(file);
+    };
+    if crc32c(body) != u32::from_le_bytes(*checksum) {
+        return Err(Damage::BadChecksum);
+    }
+    let length = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
+    let length = length.filter(|&it| it <= FILE_BYTES_MAX).and_then(|it| usize::try_from(it).ok());
+    zstd::bulk::decompress(frame, length.ok_or(Damage::BadRecord)?).or(Err(Damage::BadRecord))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packing_shrinks_round_trips_and_detects_flipped_bytes() {
+        let part = b"key and value ".repeat(1_000);
+        let file = compress_file(&part);
+        assert!(file.len() < 100);
+        assert_eq!(decompress_file(file.clone()), Ok(part));
+        for at in 0..file.len() {
+            let mut flipped = file.clone();
+            flipped[at] ^= 1;
+            let read = decompress_file(flipped)
+                .and_then(|it| crate::Verifier::default().read(&it).map(drop));
+            assert!(read.is_err(), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn a_part_that_would_be_too_long_is_refused_before_it_is_unpacked() {
+        let file = compress_file(&vec![0; (16 << 20) + 1]);
+        assert_eq!(decompress_file(file), Err(Damage::BadRecord));
+    }
+}

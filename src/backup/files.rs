@@ -1,0 +1,346 @@
+//! A backup's files (parts), and the consistency checks across them. Writing and reading share these checks.
+
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
+use sunstar_kv::{PieceError, PieceSummary};
+use sunstar_wire::WireError;
+use sunstar_wire::backup::{FieldReader, SlotOffsets, push_blob};
+
+use crate::restore_marker::RestoreMarkerTracker;
+
+pub(crate) const MAGIC: &[u8; 8] = b"SUNSTARB";
+const FORMAT_VERSION: u32 = 1;
+
+const HEADER_BYTES: usize = 40;
+
+const KIND_CHUNK: u8 = 1;
+const KIND_RESTORE_POINT: u8 = 2;
+const KIND_SETTINGS: u8 = 3;
+
+/// The size at which a backup file is sealed and the next one starts.
+pub(crate) const FILE_TARGET_BYTES: usize = 4 << 20;
+
+/// The hard size limit of one backup file, uncompressed.
+pub const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// A placeholder content hash for a partly copied slot, which matches no replica's hash.
+const PARTIAL_SLOT_HASH: u64 = u64::MAX;
+
+/// Returns the name of the backup file with this number.
+pub fn file_name(number: u64) -> String {
+    format!("{number:010}.backup")
+}
+
+/// Parses the number from a backup file's name.
+pub fn parse_file_number(name: &str) -> Option<u64> {
+    let number = name.strip_suffix(".backup")?.parse().ok()?;
+    (file_name(number) == name).then_some(number)
+}
+
+/// The IDs that all files of a backup share.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BackupIds {
+    /// The backup's random ID.
+    pub backup_id: u64,
+    /// The cluster that was backed up.
+    pub cluster: ClusterId,
+}
+
+/// A restore point: a position in a backup that holds a consistent state of the whole cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestorePoint {
+    /// The restore point's sequence number, from 1.
+    pub number: u64,
+    /// The wall-clock time of the restore point. Strictly increasing within a backup.
+    pub time: WallTime,
+    /// The wrapping sum of all slots' content hashes.
+    pub content_hash: u64,
+    /// Each slot's offset for converting its expiry times from log time to wall-clock time.
+    pub expiry_offsets: SlotOffsets,
+}
+
+/// The decoded contents of one backup file.
+#[derive(Debug, Default)]
+pub struct BackupFile<'a> {
+    /// The encoded chunks of slot data, in the order in which they apply.
+    pub chunks: Vec<(Slot, &'a [u8])>,
+    /// The cluster's users and settings, if they are new or have changed.
+    pub settings: Option<&'a [u8]>,
+    /// The restore point at the end of this file, if any.
+    pub restore_point: Option<RestorePoint>,
+    /// Whether the data as of this file comes from a cluster with an unfinished restore.
+    pub is_restoring: bool,
+    /// The file's checksum, which [`BackupFile::reread_chunks`] verifies.
+    pub checksum: u32,
+}
+
+impl BackupFile<'_> {
+    /// Returns the slot chunks of a file that a [`Verifier`] has already checked, without needing earlier files.
+    ///
+    /// # Errors
+    /// If these are not the bytes that had `checksum`.
+    pub fn reread_chunks(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, Damage> {
+        let (body, _) = bytes.split_last_chunk::<4>().ok_or(Damage::BadMagic)?;
+        if crc32c(body) != checksum {
+            return Err(Damage::BadChecksum);
+        }
+        let (mut fields, mut pieces) =
+            (FieldReader(body.get(HEADER_BYTES..).ok_or(Damage::BadMagic)?), Vec::new());
+        while !fields.0.is_empty() {
+            if let (KIND_CHUNK, piece) = (fields.u8()?, fields.blob()?) {
+                pieces.push((PieceSummary::parse(piece)?.slot, piece));
+            }
+        }
+        Ok(pieces)
+    }
+}
+
+/// Why a backup file is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Damage {
+    /// The file's checksum does not match: bytes were changed, added or lost.
+    #[error("its checksum does not match")]
+    BadChecksum,
+    /// The file is not a Sunstar backup file.
+    #[error("it does not begin like a part of a Sunstar backup")]
+    BadMagic,
+    /// The file has this unknown format version.
+    #[error("it has format {0}; this version reads formats 1 and 2")]
+    UnknownFormat(u32),
+    /// The file does not follow the previous one: it was renamed, or belongs to another backup.
+    #[error("it does not follow the part before it: it was renamed or is from another backup")]
+    OutOfSequence,
+    /// A record cannot be read.
+    #[error("a record is malformed")]
+    BadRecord,
+    /// A chunk of a slot cannot be decoded.
+    #[error("a piece of a slot is malformed: {0}")]
+    BadChunk(#[from] PieceError),
+    /// A slot's chunks are out of sequence or do not match their hashes.
+    #[error("the pieces of slot {0} do not match their hashes")]
+    InconsistentSlot(Slot),
+    /// A restore point does not match the data before it.
+    #[error("cut {0} does not match the slots before it")]
+    BadRestorePoint(u64),
+}
+
+impl From<WireError> for Damage {
+    fn from(_: WireError) -> Self {
+        Self::BadRecord
+    }
+}
+
+/// Verifies a backup's files in order, tracking each slot's content hash.
+#[derive(Clone, Debug)]
+pub struct Verifier {
+    identity: BackupIds,
+    file_count: u64,
+    /// The checksum of the last file.
+    checksum: u32,
+    /// A summary of each slot's last chunk. Its `put_hash` is the total over all chunks of that copy of the slot.
+    slot_summaries: Vec<Option<PieceSummary>>,
+    /// The number and time of the last restore point.
+    last_restore_point: (u64, WallTime),
+    restore_marker: RestoreMarkerTracker,
+}
+
+impl Default for Verifier {
+    fn default() -> Self {
+        Self::with_identity(BackupIds::default())
+    }
+}
+
+impl Verifier {
+    pub(crate) fn with_identity(identity: BackupIds) -> Self {
+        let slot_summaries = vec![None; SLOT_COUNT.into()];
+        Self {
+            identity,
+            file_count: 0,
+            checksum: 0,
+            slot_summaries,
+            last_restore_point: (0, WallTime(0)),
+            restore_marker: RestoreMarkerTracker::default(),
+        }
+    }
+
+    /// Returns the backup and cluster IDs from the first file.
+    pub const fn identity(&self) -> BackupIds {
+        self.identity
+    }
+
+    /// Verifies and decodes the next backup file.
+    ///
+    /// # Errors
+    /// If the file is damaged. The verifier must not be used afterwards.
+    pub fn read<'a>(&mut self, bytes: &'a [u8]) -> Result<BackupFile<'a>, Damage> {
+        let mut fields = self.verify_header(bytes)?;
+        let mut part = BackupFile::default();
+        while !fields.0.is_empty() {
+            match (fields.u8()?, fields.blob()?) {
+                (KIND_CHUNK, piece) => part.chunks.push((self.add_chunk(piece)?.slot, piece)),
+                (KIND_SETTINGS, roster) => part.settings = Some(roster),
+                (KIND_RESTORE_POINT, cut) if fields.0.is_empty() => {
+                    self.add_restore_point(part.restore_point.insert(RestorePoint::parse(cut)?))?;
+                }
+                _ => return Err(Damage::BadRecord),
+            }
+        }
+        Ok(BackupFile { is_restoring: self.is_restoring(), checksum: self.checksum, ..part })
+    }
+
+    pub(crate) const fn is_restoring(&self) -> bool {
+        self.restore_marker.is_set()
+    }
+
+    /// Returns the content hash of `slot` after the chunks seen so far.
+    pub(crate) fn content_hash(&self, slot: Slot) -> u64 {
+        self.slot_summaries[slot.position()]
+            .map_or(0, |it| if it.ends_round { it.new_hash } else { PARTIAL_SLOT_HASH })
+    }
+
+    fn total_hash(&self) -> u64 {
+        Slot::all().map(|slot| self.content_hash(slot)).fold(0, u64::wrapping_add)
+    }
+
+    /// Checks header and checksum, and returns the records.
+    fn verify_header<'a>(&mut self, bytes: &'a [u8]) -> Result<FieldReader<'a>, Damage> {
+        let (body, checksum) = bytes.split_last_chunk().ok_or(Damage::BadMagic)?;
+        let mut fields = FieldReader(body.strip_prefix(MAGIC).ok_or(Damage::BadMagic)?);
+        let checksum = u32::from_le_bytes(*checksum);
+        if crc32c(body) != checksum {
+            return Err(Damage::BadChecksum);
+        }
+        let format = fields.u32()?;
+        if format != FORMAT_VERSION {
+            return Err(Damage::UnknownFormat(format));
+        }
+        let identity = BackupIds { backup_id: fields.u64()?, cluster: ClusterId(fields.u64()?) };
+        let follows = (fields.u64()?, fields.u32()?) == (self.file_count, self.checksum);
+        if !follows || self.file_count > 0 && identity != self.identity {
+            return Err(Damage::OutOfSequence);
+        }
+        (self.identity, self.file_count, self.checksum) = (identity, self.file_count + 1, checksum);
+        Ok(fields)
+    }
+
+    fn header(&self) -> Vec<u8> {
+        let mut out = MAGIC.to_vec();
+        out.extend(FORMAT_VERSION.to_le_bytes());
+        for word in [self.identity.backup_id, self.identity.cluster.0, self.file_count] {
+            out.extend(word.to_le_bytes());
+        }
+        out.extend(self.checksum.to_le_bytes());
+        assert_eq!(out.len(), HEADER_BYTES);
+        out
+    }
+
+    /// Verifies and records a slot's next chunk. Changes nothing on failure.
+    fn add_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
+        let mut piece = PieceSummary::parse(bytes)?;
+        let PieceSummary { slot, sequence, old_hash, new_hash, .. } = piece;
+        let follows = match self.slot_summaries[slot.position()] {
+            _ if sequence == 0 => old_hash == 0 || old_hash == self.content_hash(slot),
+            Some(last) => {
+                piece.put_hash = piece.put_hash.wrapping_add(last.put_hash);
+                !last.ends_round
+                    && (last.sequence + 1, last.old_hash, last.new_hash)
+                        == (sequence, old_hash, new_hash)
+            }
+            None => false,
+        };
+        // Check the final hash only for a full copy. After an incremental one, that would require rebuilding the slot.
+        if !follows || piece.ends_round && old_hash == 0 && piece.put_hash != new_hash {
+            return Err(Damage::InconsistentSlot(slot));
+        }
+        self.restore_marker.apply_chunk(slot, bytes)?;
+        self.slot_summaries[slot.position()] = Some(piece);
+        Ok(piece)
+    }
+
+    /// Verifies and records a restore point. Changes nothing on failure.
+    fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), Damage> {
+        let (number, time) = self.last_restore_point;
+        let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.ends_round);
+        if !is_whole
+            || cut.number != number + 1
+            || cut.time <= time
+            || cut.content_hash != self.total_hash()
+        {
+            return Err(Damage::BadRestorePoint(cut.number));
+        }
+        self.last_restore_point = (cut.number, cut.time);
+        Ok(())
+    }
+}
+
+impl RestorePoint {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = [self.number, self.time.0, self.content_hash].map(u64::to_le_bytes).concat();
+        self.expiry_offsets.encode(&mut out);
+        out
+    }
+
+    fn parse(bytes: &[u8]) -> Result<Self, WireError> {
+        let mut fields = FieldReader(bytes);
+        let (number, time, content_hash) = (fields.u64()?, WallTime(fields.u64()?), fields.u64()?);
+        Ok(Self { number, time, content_hash, expiry_offsets: SlotOffsets::parse(&mut fields)? })
+    }
+}
+
+/// Builds the next file of a backup.
+pub(crate) struct BackupWriter {
+    /// The backup's verified state, including the records not yet sealed into a file.
+    verifier: Verifier,
+    buffer: Vec<u8>,
+}
+
+impl BackupWriter {
+    pub(crate) fn new(verifier: Verifier) -> Self {
+        Self { buffer: verifier.header(), verifier }
+    }
+
+    pub(crate) const fn verifier(&self) -> &Verifier {
+        &self.verifier
+    }
+
+    pub(crate) const fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
+    pub(crate) fn push_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
+        let piece = self.verifier.add_chunk(bytes)?;
+        self.buffer.push(KIND_CHUNK);
+        push_blob(&mut self.buffer, bytes);
+        Ok(piece)
+    }
+
+    pub(crate) fn push_settings(&mut self, roster: &[u8]) {
+        self.buffer.push(KIND_SETTINGS);
+        push_blob(&mut self.buffer, roster);
+    }
+
+    /// Appends a restore point. The caller must call `seal` next.
+    pub(crate) fn push_restore_point(
+        &mut self,
+        time: WallTime,
+        expiry_offsets: SlotOffsets,
+    ) -> Result<RestorePoint, Damage> {
+        let (number, last) = self.verifier.last_restore_point;
+        // Force increasing times, because the clock may have been set back.
+        let time = time.max(WallTime(last.0.saturating_add(1)));
+        let content_hash = self.verifier.total_hash();
+        let cut = RestorePoint { number: number + 1, time, content_hash, expiry_offsets };
+        self.verifier.add_restore_point(&cut)?;
+        self.buffer.push(KIND_RESTORE_POINT);
+        push_blob(&mut self.buffer, &cut.encode());
+        Ok(cut)
+    }
+
+    /// Finishes the current file and starts the next. Returns the finished file's number and bytes.
+    pub(crate) fn seal(&mut self) -> (u64, Vec<u8>) {
+        let (number, checksum) = (self.verifier.file_count, crc32c(&self.buffer));
+        self.buffer.extend(checksum.to_le_bytes());
+        (self.verifier.file_count, self.verifier.checksum) = (number + 1, checksum);
+        (number, std::mem::replace(&mut self.buffer, self.verifier.header()))
+    }
+}

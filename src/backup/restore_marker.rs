@@ -1,0 +1,41 @@
+//! The marker key that exists while a restore is unfinished. A backup taken meanwhile has incomplete data.
+
+use sunstar_base::Slot;
+use sunstar_kv::PieceError;
+use sunstar_store::transfer::{Change, Piece};
+
+/// The key that marks an unfinished restore. Its value starts with the ID of the backup being restored.
+pub const RESTORE_MARKER: &[u8] = b"sunstar:restoring";
+
+/// Tracks whether `RESTORE_MARKER` exists in a backup, without rebuilding its slot.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RestoreMarkerTracker {
+    /// The databases that contain the marker key, by their storage numbers (which `SWAPDB` permutes).
+    marked_databases: Vec<u8>,
+}
+
+impl RestoreMarkerTracker {
+    pub(crate) const fn is_set(&self) -> bool {
+        !self.marked_databases.is_empty()
+    }
+
+    /// Updates the tracked state of the marker key from the next chunk of `slot`.
+    pub(crate) fn apply_chunk(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), PieceError> {
+        if slot != Slot::of_key(RESTORE_MARKER) {
+            return Ok(());
+        }
+        let piece = Piece::parse(bytes)?;
+        if (piece.header.sequence, piece.header.old_hash) == (0, 0) {
+            self.marked_databases.clear();
+        }
+        for change in piece.changes() {
+            let (Change::Put { name, .. } | Change::Remove { name }) = change;
+            if name.key == RESTORE_MARKER && !name.is_record {
+                self.marked_databases.retain(|&it| it != name.database);
+                self.marked_databases
+                    .extend(matches!(change, Change::Put { .. }).then_some(name.database));
+            }
+        }
+        Ok(())
+    }
+}

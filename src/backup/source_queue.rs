@@ -1,0 +1,69 @@
+//! Schedules which replicas a backup fetches from next.
+//!
+//! Every round queries each node, so throughput grows with the nodes. A node's groups rotate, so that all free their
+//! pinned snapshots at the same pace. A group is served until its current slot is complete. Each slot thus spans few
+//! files, which a restore with little scratch space must reread.
+
+use std::collections::VecDeque;
+
+use sunstar_base::NodeId;
+use sunstar_base::collections::VecMap;
+
+use crate::io::{FETCH_BYTES_MAX, Replica};
+
+/// The most groups of one node that are fetched from at once.
+const GROUPS_PER_NODE_MAX: usize = 4;
+
+/// The source replicas with slots left to copy, in one queue per node.
+#[derive(Default)]
+pub(crate) struct SourceQueue(VecMap<NodeId, VecDeque<Replica>>);
+
+impl SourceQueue {
+    /// Queues a source behind the others of its node.
+    pub(crate) fn push_back(&mut self, source: Replica) {
+        self.0.entry(source.node).or_default().push_back(source);
+    }
+
+    /// Queues a source first on its node, so that the next round fetches from it again.
+    pub(crate) fn push_front(&mut self, source: Replica) {
+        self.0.entry(source.node).or_default().push_front(source);
+    }
+
+    /// Dequeues the replicas to fetch from next, each with its share of `bytes_max`. Returns `None` if none is left.
+    pub(crate) fn take_next(&mut self, bytes_max: usize) -> Option<VecMap<Replica, u32>> {
+        self.0.retain(|_, queue| !queue.is_empty());
+        let node_bytes = bytes_max.checked_div(self.0.len())?.min(FETCH_BYTES_MAX);
+        let shares = self.0.values_mut().flat_map(|queue| {
+            let count = queue.len().min(GROUPS_PER_NODE_MAX);
+            let bytes = u32::try_from(node_bytes / count).expect("at most a small constant");
+            queue.drain(..count).map(move |source| (source, bytes))
+        });
+        Some(shares.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::GroupId;
+
+    use super::*;
+
+    #[test]
+    fn each_round_requests_equal_bytes_from_every_node() {
+        for (bytes_max, node_bytes) in [(usize::MAX, 512 << 10), (30_000, 1_000)] {
+            let mut rotation = SourceQueue::default();
+            for group in 0..960 {
+                let node = NodeId((group / 32).into());
+                rotation.push_back(Replica { group: GroupId(group), node });
+            }
+            for _ in 0..32 / GROUPS_PER_NODE_MAX {
+                let mut requested = [0; 30];
+                for (source, bytes) in rotation.take_next(bytes_max).unwrap() {
+                    requested[usize::try_from(source.node.0).unwrap()] += bytes;
+                }
+                assert_eq!(requested, [node_bytes; 30]);
+            }
+            assert!(rotation.take_next(bytes_max).is_none());
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! One read in a transaction: `VERSION` for new keys, `WATCH` for new keys that are absent, then the read.
+//!
+//! Versions are fetched first, so a key with the same version at commit has not changed since it was read.
+
+use sunstar_base::call::call_of;
+use sunstar_base::{Slot, Time};
+
+use super::attempt::{Attempt, keys_of};
+use super::exchange::{Call, CallRound, Exchange, reply_of};
+use super::result::TransactionError;
+use crate::api::answer::{Answer, ClientError};
+use crate::api::outcome::Rejection;
+use crate::api::reply::Reply;
+
+#[derive(Debug)]
+pub(crate) struct WatchedRead<'a> {
+    attempt: &'a mut Attempt,
+    slot: Slot,
+    call: Vec<u8>,
+    /// The keys whose versions are still needed, and whether `VERSION` has found them absent.
+    unversioned_keys: Vec<Vec<u8>>,
+    keys_are_absent: bool,
+    outcome: Option<Result<Answer, TransactionError>>,
+}
+
+impl<'a> WatchedRead<'a> {
+    pub(crate) fn begin(attempt: &'a mut Attempt, call: Vec<u8>) -> Result<Self, TransactionError> {
+        let (slot, unversioned_keys) =
+            plan_read(attempt, &call).map_err(|error| attempt.fail(error))?;
+        Ok(Self { attempt, slot, call, unversioned_keys, keys_are_absent: false, outcome: None })
+    }
+
+    /// The answer to the read, which may be an error of its command.
+    pub(crate) fn finish(self) -> Result<Answer, TransactionError> {
+        self.outcome.expect("it was driven to its end").map_err(|error| self.attempt.fail(error))
+    }
+
+    fn record_versions(&mut self, reply: Reply) -> Result<(), TransactionError> {
+        let versions = match reply {
+            Reply::Array(versions) if versions.len() == self.unversioned_keys.len() => versions,
+            _ => return Err(ClientError::Rejected(Rejection::Malformed).into()),
+        };
+        for (key, version) in std::mem::take(&mut self.unversioned_keys).into_iter().zip(versions) {
+            match version {
+                Reply::Bulk(version) => {
+                    self.attempt.watched.entry(self.slot).or_default().insert(key, version);
+                }
+                Reply::Null if !self.keys_are_absent => self.unversioned_keys.push(key),
+                // Cluster version 1 replies with integers, which cannot reveal that a key was created and deleted.
+                _ => return Err(TransactionError::ClusterTooOld),
+            }
+        }
+        self.keys_are_absent = true;
+        Ok(())
+    }
+}
+
+impl Exchange for WatchedRead<'_> {
+    fn round(&mut self) -> Option<CallRound> {
+        if self.outcome.is_some() {
+            return None;
+        }
+        let (bytes, read_only) = if self.unversioned_keys.is_empty() {
+            self.attempt.read_count += 1;
+            (std::mem::take(&mut self.call), true)
+        } else {
+            let name: &[u8] = if self.keys_are_absent { b"WATCH" } else { b"VERSION" };
+            let keys = self.unversioned_keys.iter().map(Vec::as_slice);
+            (call_of([name].into_iter().chain(keys)), !self.keys_are_absent)
+        };
+        Some(CallRound::from_calls([Call { slot: self.slot, bytes, read_only }]))
+    }
+
+    fn take(&mut self, _: Slot, outcome: Result<Answer, ClientError>, _: Time) {
+        self.outcome = if self.unversioned_keys.is_empty() {
+            Some(outcome.map_err(TransactionError::Client))
+        } else {
+            reply_of(outcome).and_then(|reply| self.record_versions(reply)).err().map(Err)
+        };
+    }
+}
+
+/// Returns the slot of a read, and those of its keys that are not watched yet.
+fn plan_read(attempt: &Attempt, call: &[u8]) -> Result<(Slot, Vec<Vec<u8>>), TransactionError> {
+    if let Some(failure) = &attempt.failure {
+        return Err(failure.clone());
+    }
+    let (row, mut keys) = keys_of(call)?;
+    let slot = Slot::of_key(keys[0]);
+    if !row.is_read() {
+        return Err(TransactionError::Unsupported("a write in place of a read"));
+    }
+    if keys.iter().any(|key| Slot::of_key(key) != slot) {
+        return Err(TransactionError::Unsupported("one read of keys in several slots"));
+    }
+    if keys.iter().any(|&key| attempt.last_write_by_key.contains_key(key)) {
+        return Err(TransactionError::ReadAfterWrite);
+    }
+    // Watch each key only once, because watch marks are reference-counted and released only once.
+    keys.sort_unstable();
+    keys.dedup();
+    keys.retain(|&key| {
+        attempt.watched.get(&slot).is_none_or(|versions| !versions.contains_key(key))
+    });
+    Ok((slot, keys.into_iter().map(<[u8]>::to_vec).collect()))
+}

@@ -1,0 +1,110 @@
+//! Classifies a command's answer as a final outcome or as a reason to resubmit.
+//!
+//! A resubmitted command gets a new sequence number and is not deduplicated. Resubmitting therefore requires a
+//! [`NoEffectProof`], which only this file can create.
+
+use sunstar_base::GroupId;
+use sunstar_txn::FOREIGN_KEY_ANSWER;
+use sunstar_wire::client::{Answer, Status};
+
+use crate::api::{Doubt, Effect, Rejection};
+use crate::core::batch::Batch;
+use crate::core::long_call::status_to_result;
+use crate::core::planted::{PlantedBug, is_planted};
+use crate::core::shared::{Misrouted, Shared};
+use crate::core::unrouted::{Caller, Unrouted};
+
+pub(super) enum Disposition {
+    Applied(Effect),
+    /// The command is blocked, waiting for an element.
+    Waiting,
+    Rejected(Rejection),
+    Unknown(Doubt),
+    Resubmit(NoEffectProof),
+}
+
+/// Proof that a command had no effect, and never will under its sequence number. For a write this holds even after lost
+/// replies, because the session returns the same answer to any delayed duplicate.
+pub(super) struct NoEffectProof {
+    /// The group to ask instead, if the slot is not served where it was sent.
+    redirect_to: Option<GroupId>,
+}
+
+pub(super) struct AnswerClassifier<'a> {
+    batch: &'a Batch,
+    /// Whether the previous read has no result yet. If so, reads ordered after it are resent, so that they see no older
+    /// state.
+    previous_read_pending: bool,
+    /// The command stream in which a read hit a lock. Its later reads are repeated, to preserve their order.
+    locked_stream: Option<u64>,
+}
+
+impl<'a> AnswerClassifier<'a> {
+    pub(super) const fn new(batch: &'a Batch) -> Self {
+        Self { batch, previous_read_pending: false, locked_stream: None }
+    }
+
+    #[inline]
+    pub(super) fn classify(&mut self, row: Answer, value: &[u8], caller: &Caller) -> Disposition {
+        let is_behind_lock =
+            self.locked_stream == Some(caller.order_stream) && row.status != Status::WrongSlot;
+        if self.previous_read_pending && caller.follows_previous || is_behind_lock {
+            return Disposition::Resubmit(NoEffectProof { redirect_to: None });
+        }
+        self.previous_read_pending = (row.status == Status::WrongSlot
+            || caller.is_redis_command && value == FOREIGN_KEY_ANSWER)
+            && self.batch.write_id.is_none();
+        if self.previous_read_pending && row.status == Status::WrongSlot && !value.is_empty() {
+            self.locked_stream = Some(caller.order_stream);
+        }
+        Disposition::from_answer(row, self.batch)
+    }
+}
+
+impl Disposition {
+    #[inline]
+    pub(super) fn from_answer(row: Answer, batch: &Batch) -> Self {
+        let is_read = batch.write_id.is_none();
+        match row.status {
+            Status::Waiting => Self::Waiting,
+            Status::WrongSlot => {
+                let target = GroupId(u32::try_from(row.number).unwrap_or_default());
+                Self::Resubmit(NoEffectProof { redirect_to: Some(target) })
+            }
+            // The client never exceeds the session window, so `WindowExceeded` means that the group deferred the command.
+            Status::WindowExceeded => Self::Resubmit(NoEffectProof { redirect_to: None }),
+            Status::ReplyFull if is_read || is_planted(PlantedBug::ExecutedSentAgain) => {
+                Self::Resubmit(NoEffectProof { redirect_to: None })
+            }
+            Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),
+            status => status_to_result(status).map_or_else(Self::Rejected, Self::Applied),
+        }
+    }
+
+    pub(super) const fn needs_resubmit(&self) -> bool {
+        matches!(self, Self::Resubmit(_))
+    }
+}
+
+impl NoEffectProof {
+    /// Queues the command for rerouting. `source` is the index of its channel, and `value` is the answer's payload.
+    pub(super) fn resubmit(
+        self,
+        command: Unrouted,
+        source: usize,
+        value: &[u8],
+        shared: &mut Shared,
+    ) {
+        match self.redirect_to {
+            Some(target) => {
+                shared.redirected_commands.push(Misrouted {
+                    command,
+                    source,
+                    target,
+                    blocking_lock: value.to_vec(),
+                });
+            }
+            None => shared.unrouted_commands.push(command),
+        }
+    }
+}

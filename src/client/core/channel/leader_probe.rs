@@ -1,0 +1,158 @@
+//! Finds the successor of a silent leader, so that commands wait for an election and not for a timeout.
+//!
+//! A channel is *stalled* once it has waited much longer than its group usually takes. It then sends the other members a
+//! *probe*: a frame of no reads. A follower answers that only when a leader has confirmed it, and names that leader. So
+//! the probe waits while the leader is silent, and returns when the next one is elected. No command is sent again unless
+//! another node leads, so a leader that is merely slow gets no more work.
+//!
+//! A reply names only the first lane's leader. If the group has several, the member that has answered is asked for the map.
+//!
+//! A gateway sends no probes while it targets the leader known to its node, because the node will report the successor.
+
+use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_wire::client::{Outcome as Fate, ReplyHead, RequestBuilder};
+
+use super::members::LeaderProbe;
+use super::{Channel, Session};
+use crate::core::batch::BatchState;
+use crate::core::shared::Shared;
+
+/// The base time without a reply after which a channel probes for a new leader. Twice the group's latency is added.
+const STALL_TIMEOUT_MIN: Micros = Micros::from_millis(100);
+
+/// The shortest pause between two probes of one member.
+const PROBE_PAUSE_MIN: Micros = Micros::from_millis(10);
+
+/// The longest pause between two probes, and the delay before reconnecting to a lost member.
+const PROBE_PAUSE_MAX: Micros = Micros::from_millis(500);
+
+/// The divisor of the stall duration that is added to the probe pause, so that a dead group gets few probes.
+const PROBE_PAUSE_DIVISOR: u64 = 64;
+
+/// The approximate window of the latency's moving average, in frames.
+const LATENCY_WINDOW_FRAMES: u64 = 8;
+
+impl Channel {
+    /// Returns the connection and send time of each request in flight.
+    pub(super) fn sent_requests(&self) -> impl Iterator<Item = (ConnectionId, Time)> {
+        let opening = match self.session {
+            Session::Opening { connection, sent_at, .. } => Some((connection, sent_at)),
+            _ => None,
+        };
+        opening.into_iter().chain(self.in_flight.iter().filter_map(|batch| match batch.state {
+            BatchState::Sent { connection, sent_at } => Some((connection, sent_at)),
+            BatchState::Waiting => None,
+        }))
+    }
+
+    /// Adds a response time to the moving average, capped at the stall timeout so that outages do not skew it.
+    pub(super) fn record_latency(&mut self, taken: Micros) {
+        let (taken, before) = (taken.min(self.stall_timeout()).0, self.latency.0);
+        let average = (before * (LATENCY_WINDOW_FRAMES - 1) + taken) / LATENCY_WINDOW_FRAMES;
+        self.latency = Micros(if before == 0 { taken } else { average });
+    }
+
+    /// Returns how long the channel waits for a reply before it probes for a new leader.
+    const fn stall_timeout(&self) -> Micros {
+        Micros(STALL_TIMEOUT_MIN.0 + 2 * self.latency.0)
+    }
+
+    /// Returns when the channel started waiting for a reply or searching for a leader.
+    fn waiting_since(&self) -> Option<Time> {
+        self.sent_requests().map(|(_, at)| at).chain(self.leader_search_start).min()
+    }
+
+    pub(super) fn is_stalled(&self, shared: &Shared) -> bool {
+        self.waiting_since().is_some_and(|since| since + self.stall_timeout() <= shared.now)
+    }
+
+    /// Returns whether the client is a gateway that can rely on its own node to report the next leader.
+    fn relies_on_local_hint(&self, shared: &Shared) -> bool {
+        let is_at_target = |(link, _)| self.link == Some(link);
+        shared.session_owner.is_some()
+            && (!self.has_lanes() || self.has_own_lane(shared))
+            && self
+                .leader_hint
+                .is_none_or(|it| it == self.target && self.sent_requests().all(is_at_target))
+    }
+
+    /// Sends the due leader probes if the channel is stalled, and otherwise stops probing.
+    pub(super) fn probe_if_stalled(&mut self, shared: &mut Shared) {
+        if self.is_idle() {
+            self.leader_search_start = None;
+        }
+        let is_needed = !self.is_idle() && !self.relies_on_local_hint(shared);
+        let Some(since) = is_needed.then(|| self.waiting_since()).flatten() else {
+            return self.stop_probing(shared);
+        };
+        if shared.now < since + self.stall_timeout() {
+            shared.schedule_wakeup(since + self.stall_timeout());
+            return self.stop_probing(shared);
+        }
+        for &node in &self.members {
+            if self.probes.iter().all(|it| it.node != node) {
+                let probe = LeaderProbe { node, link: None, request_id: None, due_at: shared.now };
+                self.probes.push(probe);
+            }
+        }
+        // Skip a group's sole leader: it answers probes without confirming its leadership, even if deposed.
+        let only_leader = (!self.has_lanes()).then_some(self.target);
+        for probe in self.probes.iter_mut().filter(|it| Some(it.node) != only_leader) {
+            if shared.now < probe.due_at {
+                shared.schedule_wakeup(probe.due_at);
+            } else if probe.request_id.is_none() {
+                probe.link = probe.link.or_else(|| shared.acquire_link(probe.node, self.group));
+                if let Some(link) = probe.link.filter(|&link| shared.is_ready(link)) {
+                    let request = *probe.request_id.insert(shared.next_request_id());
+                    RequestBuilder::new().encode_read(request, self.group, shared.output(link));
+                }
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn stop_probing(&mut self, shared: &mut Shared) {
+        while let Some(probe) = self.probes.pop() {
+            if let Some(link) = probe.link {
+                shared.release_link(link);
+            }
+        }
+    }
+
+    /// Handles a reply that matches no command frame and may therefore answer a leader probe.
+    pub(super) fn on_probe_reply(
+        &mut self,
+        link: ConnectionId,
+        head: &ReplyHead,
+        shared: &mut Shared,
+    ) {
+        let Some(at) = self.probes.iter().position(|it| it.request_id == Some(head.request)) else {
+            return;
+        };
+        let waited = shared.now.since(self.waiting_since().unwrap_or(shared.now));
+        let mut pause =
+            Micros(PROBE_PAUSE_MIN.0 + waited.0 / PROBE_PAUSE_DIVISOR).min(PROBE_PAUSE_MAX);
+        match head.outcome {
+            Fate::Ok if self.has_lanes() => shared.ask_for_leaders(link),
+            Fate::Ok if head.leader == self.target => {
+                pause = pause.max(self.stall_timeout());
+                self.resume_at = shared.now;
+                self.abandon_former_leaders(shared);
+            }
+            Fate::Ok => self.prepare_switch(head.leader, shared),
+            Fate::NotLeader => {}
+            _ => pause = PROBE_PAUSE_MAX,
+        }
+        (self.probes[at].request_id, self.probes[at].due_at) = (None, shared.now + pause);
+    }
+
+    /// Resets the probe that used a closed connection, and schedules its retry.
+    pub(super) fn reset_probe(&mut self, link: ConnectionId, shared: &mut Shared) {
+        if let Some(probe) = self.probes.iter_mut().find(|it| it.link == Some(link)) {
+            (probe.link, probe.request_id, probe.due_at) =
+                (None, None, shared.now + PROBE_PAUSE_MAX);
+            shared.schedule_wakeup(probe.due_at);
+            shared.release_link(link);
+        }
+    }
+}

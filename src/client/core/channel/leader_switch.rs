@@ -1,0 +1,116 @@
+//! Switches a channel to a new leader that it learned of without a redirect.
+//!
+//! A follower answers reads, a silent leader answers nothing, and each leader of a lane accepts everything. So the
+//! channel also learns of leaders from replies, from probes (`leader_probe`), from maps (`lanes`), and in a gateway from its
+//! node.
+//!
+//! ```text
+//! named ─▶ connecting ─▶ new frames wait ─┬─ the target has answered all ──────────────────┬─▶ the successor is the target
+//!                                         └─ the target is silent: its frames are in doubt ┘
+//! ```
+//!
+//! The channel keeps its target until the new connection is ready, so a leader that this client cannot reach costs it
+//! nothing. Unanswered frames are resent with the same sequence numbers, as after a lost connection.
+
+use sunstar_base::{ConnectionId, Micros, NodeId};
+
+use super::Channel;
+use crate::core::shared::Shared;
+
+/// The minimum time between attempts to switch away from a responsive target.
+const LEADER_SWITCH_INTERVAL: Micros = Micros::from_secs(2);
+
+impl Channel {
+    /// Handles the leader hint in a successful reply. If the group has several Raft logs, `leader` leads the first.
+    #[inline]
+    pub(super) fn on_leader_hint(&mut self, leader: NodeId, shared: &mut Shared) {
+        if self.has_lanes() {
+            return;
+        }
+        if let Some((_, call)) = self.next_target.take_if(|it| it.0 != leader) {
+            shared.release_link(call);
+        }
+        self.prepare_switch_if_due(leader, shared);
+    }
+
+    /// Handles the leader reported by a gateway's own node. Returns whether the channel needs flushing.
+    ///
+    /// The report may be older than the last redirect, so only a change counts. A lane led by the local node is retried
+    /// periodically, because no other leader would redirect the gateway back to it.
+    pub(crate) fn on_local_hint(
+        &mut self,
+        leader: Option<NodeId>,
+        is_up: impl Fn(NodeId) -> bool,
+        shared: &mut Shared,
+    ) -> bool {
+        let has_changed = std::mem::replace(&mut self.leader_hint, leader) != leader;
+        let counts = self.has_own_lane(shared) || has_changed && !self.has_lanes();
+        let Some(leader) = leader.filter(|_| counts) else { return has_changed };
+        if !has_changed {
+            self.prepare_switch_if_due(leader, shared);
+        } else if !is_up(self.target) || self.sent_requests().next().is_none() {
+            self.switch_target(leader, shared);
+        } else {
+            self.resume_at = shared.now;
+            self.prepare_switch(leader, shared);
+        }
+        has_changed || self.next_target.is_some()
+    }
+
+    #[inline]
+    fn prepare_switch_if_due(&mut self, leader: NodeId, shared: &mut Shared) {
+        if leader != self.target && self.next_target.is_none() && shared.now >= self.next_switch_at
+        {
+            self.prepare_switch(leader, shared);
+            if self.next_target.is_some() {
+                self.next_switch_at = shared.now + LEADER_SWITCH_INTERVAL;
+            }
+        }
+    }
+
+    /// Connects to `leader` as the next target, unless it is the current one. Cancels any pending switch.
+    pub(super) fn prepare_switch(&mut self, leader: NodeId, shared: &mut Shared) {
+        if let Some((_, call)) = self.next_target.take() {
+            shared.release_link(call);
+        }
+        if leader != self.target {
+            self.next_target = shared.acquire_link(leader, self.group).map(|call| (leader, call));
+        }
+    }
+
+    /// Switches to the next target if its connection is ready. Returns whether new frames must wait, so that they do
+    /// not overtake frames that the current target has not answered.
+    pub(super) fn switch_if_ready(&mut self, shared: &mut Shared) -> bool {
+        let Some((leader, _)) = self.next_target.filter(|it| shared.is_ready(it.1)) else {
+            return false;
+        };
+        let waits =
+            self.link.is_some_and(|link| self.awaits_reply_on(link)) && !self.is_stalled(shared);
+        if !waits {
+            self.switch_target(leader, shared);
+        }
+        waits
+    }
+
+    /// Switches to `leader` immediately, and resends to it the frames that the previous node has not answered.
+    fn switch_target(&mut self, leader: NodeId, shared: &mut Shared) {
+        if let Some(link) = self.link.filter(|_| leader != self.target) {
+            self.abandon_requests(link);
+        }
+        // The released connection to `leader` stays open, and is reacquired if it reaches the group's core.
+        self.release_target_links(shared);
+        (self.target, self.resume_at, self.leader_search_start) = (leader, shared.now, None);
+        self.abandon_former_leaders(shared);
+    }
+
+    /// Abandons the requests sent to nodes that are neither the channel's target nor one of the group's leaders.
+    pub(super) fn abandon_former_leaders(&mut self, shared: &Shared) {
+        let leads = |node| node == self.target || self.lanes.has_leader(node);
+        let links = self.sent_requests().map(|(link, _)| link);
+        let stale_links: Vec<ConnectionId> =
+            links.filter(|&link| !shared.remote_node(link).is_some_and(leads)).collect();
+        for link in stale_links {
+            self.abandon_requests(link);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! A channel's handling of command timeouts, unresponsive nodes and client shutdown.
+
+use sunstar_base::{ConnectionId, Sequence};
+use sunstar_wire::client::encode_close_session;
+
+use super::reply::fail_batch;
+use super::{Channel, Session};
+use crate::api::{Doubt, Outcome, Rejection};
+use crate::core::batch::{Batch, BatchState, StagedBatch};
+use crate::core::shared::Shared;
+
+impl Channel {
+    /// Fails timed-out commands, abandons unresponsive nodes and schedules the next wake-up. A connection stays open if
+    /// other channels still receive replies on it.
+    pub(crate) fn handle_timeouts(&mut self, shared: &mut Shared) {
+        self.fail_overdue(shared);
+        while let Some(link) = self.silent_link(shared) {
+            if shared.is_silent(link) {
+                shared.silent_links.push(link);
+            }
+            self.on_closed(link, shared);
+        }
+        self.schedule_wakeup(shared);
+    }
+
+    /// Restarts the timeouts of the requests on `link` after the group reports that it is busy with long calls.
+    pub(crate) fn on_busy(&mut self, link: ConnectionId, shared: &Shared) {
+        self.leader_search_start.take_if(|_| self.link == Some(link));
+        if let Session::Opening { connection, sent_at, .. } = &mut self.session
+            && *connection == link
+        {
+            *sent_at = shared.now;
+        }
+        for batch in self.in_flight.iter_mut().filter(|batch| batch.sent_on(link)) {
+            batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
+        }
+        if !shared.waits_while_busy {
+            return;
+        }
+        let sealed = self.in_flight.iter_mut().map(|it| (&mut it.deadline, &mut it.callers));
+        let staged = self.staged_writes.iter_mut().chain(&mut self.staged_reads);
+        for (deadline, callers) in
+            sealed.chain(staged.map(|it| (&mut it.deadline, &mut it.callers)))
+        {
+            *deadline = shared.now + shared.options.operation_timeout;
+            for caller in callers {
+                caller.deadline = *deadline;
+            }
+        }
+    }
+
+    /// Fails timed-out commands and requests a new map, because a group that is down cannot send redirects.
+    fn fail_overdue(&mut self, shared: &mut Shared) {
+        let now = shared.now;
+        let rejection = self.last_rejection;
+        let mut at = 0;
+        while let Some(batch) = self.in_flight.get(at) {
+            if batch.deadline > now {
+                at += 1;
+                continue;
+            }
+            shared.map_stale = true;
+            if self.retain_blocking_calls(at, shared) {
+                continue;
+            }
+            let batch = self.in_flight.remove(at).expect("at is in range");
+            let outcome = abandoned_outcome(&batch, rejection, Doubt::TimedOut);
+            fail_batch(batch, outcome, shared);
+        }
+        for queue in [&mut self.staged_writes, &mut self.staged_reads] {
+            // Check the whole queue: commands rerouted from other channels may have earlier deadlines.
+            if queue.iter().all(|staged| staged.deadline > now) {
+                continue;
+            }
+            for staged in std::mem::take(queue) {
+                if staged.deadline <= now {
+                    shared.map_stale = true;
+                    reject_staged(staged, rejection, shared);
+                } else {
+                    queue.push_back(staged);
+                }
+            }
+        }
+    }
+
+    /// Returns a connection on which a frame has gone unanswered for too long, if any.
+    fn silent_link(&self, shared: &Shared) -> Option<ConnectionId> {
+        let timeout = shared.options.request_timeout;
+        self.sent_requests().find(|&(_, at)| at + timeout <= shared.now).map(|(link, _)| link)
+    }
+
+    fn schedule_wakeup(&self, shared: &mut Shared) {
+        let timeout = shared.options.request_timeout;
+        if let Session::Opening { sent_at, .. } = self.session {
+            shared.schedule_wakeup(sent_at + timeout);
+        }
+        for batch in &self.in_flight {
+            shared.schedule_wakeup(batch.deadline);
+            if let BatchState::Sent { sent_at, .. } = batch.state {
+                shared.schedule_wakeup(sent_at + timeout);
+            }
+        }
+        for staged in self.staged_writes.iter().chain(&self.staged_reads) {
+            shared.schedule_wakeup(staged.deadline);
+        }
+    }
+
+    /// Fails all outstanding commands and closes the session. Returns the ID and connection of the close request, if
+    /// one was sent.
+    pub(crate) fn shut_down(&mut self, shared: &mut Shared) -> Option<(u64, ConnectionId)> {
+        for batch in std::mem::take(&mut self.in_flight) {
+            let outcome = abandoned_outcome(&batch, Rejection::Closed, Doubt::Closed);
+            fail_batch(batch, outcome, shared);
+        }
+        for staged in self.staged_writes.drain(..).chain(self.staged_reads.drain(..)) {
+            reject_staged(staged, Rejection::Closed, shared);
+        }
+        self.close_session(shared)
+    }
+
+    /// Rejects the unsent writes that are waiting for a session, with the latest failure reason.
+    pub(super) fn reject_staged_writes(&mut self, shared: &mut Shared) {
+        for staged in std::mem::take(&mut self.staged_writes) {
+            reject_staged(staged, self.last_rejection, shared);
+        }
+        self.next_sequence = Sequence(1);
+    }
+
+    fn close_session(&mut self, shared: &mut Shared) -> Option<(u64, ConnectionId)> {
+        let Session::Open(session) = self.session else { return None };
+        let link = self.link.filter(|&link| shared.is_ready(link))?;
+        self.session = Session::Closed;
+        let request = shared.next_request_id();
+        encode_close_session(request, self.group, session, shared.output(link));
+        Some((request, link))
+    }
+}
+
+/// Returns the outcome to report for a frame when the client stops waiting for its reply.
+fn abandoned_outcome(batch: &Batch, rejection: Rejection, doubt: Doubt) -> Outcome<'static> {
+    let sent = matches!(batch.state, BatchState::Sent { .. });
+    match batch.write_id {
+        Some(_) if sent || batch.maybe_ran => Outcome::Unknown(doubt),
+        None if sent && rejection != Rejection::Closed => Outcome::Rejected(Rejection::TimedOut),
+        _ => Outcome::Rejected(rejection),
+    }
+}
+
+fn reject_staged(staged: StagedBatch, rejection: Rejection, shared: &mut Shared) {
+    for caller in &staged.callers {
+        shared.completions.reject(caller.ticket, rejection);
+    }
+    shared.recycle_staged(staged);
+}

@@ -1,0 +1,55 @@
+//! Detects answers that belong to a chunked transfer: replies to its steps, and notices that a result does not fit in
+//! the frame.
+
+use sunstar_base::stage::{CROWDED, Handle};
+use sunstar_wire::client::{Answer, OperationKind, Status};
+
+use super::classifier::Disposition;
+use crate::api::{Applied, Effect, Evidence, Outcome};
+use crate::core::batch::{Batch, decode_all};
+use crate::core::completions::{InternalOutcome, is_internal_ticket};
+use crate::core::unrouted::Unrouted;
+
+/// Returns whether an answer may start a chunked transfer, depending on the kind of command.
+#[inline]
+pub(super) fn may_start_transfer(row: Answer, value: &[u8]) -> bool {
+    row.status == Status::ValueTooLarge || value == CROWDED || Handle::read(value).is_some()
+}
+
+/// Converts the answer to the command at index `at` into a transfer step's outcome, if it is one. `commands` caches the
+/// decoded commands of `batch`.
+#[cold]
+pub(super) fn step_outcome(
+    batch: &Batch,
+    commands: &mut Vec<Unrouted>,
+    at: usize,
+    verdict: &Disposition,
+    row: Answer,
+    value: &[u8],
+    evidence: Evidence,
+) -> Option<InternalOutcome> {
+    let ticket = batch.callers[at].ticket;
+    let applied = |effect| {
+        Outcome::Applied(Applied { effect, number: row.number, value: &[], place: evidence.place })
+    };
+    let outcome = match *verdict {
+        Disposition::Applied(effect) => applied(effect),
+        Disposition::Waiting if is_internal_ticket(ticket) => applied(Effect::Done),
+        Disposition::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
+        _ => return None,
+    };
+    let step = InternalOutcome { ticket, outcome, evidence, value: value.to_vec(), command: None };
+    if is_internal_ticket(ticket) {
+        return Some(step);
+    }
+    if commands.is_empty() {
+        decode_all(&batch.frame, &batch.callers, commands);
+    }
+    let command = commands.get(at)?;
+    let is_long = match command.kind() {
+        OperationKind::Get => row.status == Status::ValueTooLarge,
+        OperationKind::Call => row.status == Status::Ok,
+        _ => false,
+    };
+    is_long.then(|| InternalOutcome { command: Some(command.clone()), ..step })
+}

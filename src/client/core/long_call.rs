@@ -1,0 +1,208 @@
+//! Converts commands that do not fit in a frame into equivalent calls, and their replies into outcomes.
+
+use std::ops::Range;
+
+use sunstar_base::Slot;
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::signal::Signal;
+use sunstar_base::stage::{OPERATIONS, RAW};
+use sunstar_wire::client::{OperationKind, Status};
+
+use super::completions::Completions;
+use super::wire_fields::WireFields;
+use crate::api::{Effect, Evidence, OPERATION_OVERHEAD_BYTES, Outcome, Rejection};
+
+/// The maximum number of bytes of a chunked call that are sent with its final step instead of in chunks.
+pub(super) const UNCHUNKED_MAX: usize = 512 << 10;
+
+/// A call split into prefix, body and suffix. If the call is long, the body is uploaded in chunks. A group stores the
+/// body without a copy if it is exactly the value of a `SET`.
+#[derive(Debug, Default)]
+pub struct LongCall {
+    /// The slot of the call's keys.
+    pub slot: Slot,
+    /// Whether the call is read-only.
+    pub reads: bool,
+    /// The encoded call's bytes before its large body. Together with `after`, at most 512 KiB.
+    pub before: Vec<u8>,
+    /// The buffer that contains the call's large body.
+    pub buffer: Vec<u8>,
+    /// The body's range within `buffer`.
+    pub body: Range<usize>,
+    /// The encoded call's bytes after its large body.
+    pub after: Vec<u8>,
+}
+
+/// The kind of command that a long call replaces, which determines how its reply is decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CommandKind {
+    Call,
+    /// A native get, sent as a `GET` call.
+    Get,
+    /// A native put, sent as a `SET` call.
+    Put,
+    /// The given number of native commands, sent as one `OPERATIONS` call.
+    Operations(usize),
+}
+
+impl LongCall {
+    /// Builds the call for one command or an atomic batch. A call above `call_max` bytes is sent in chunks.
+    pub(super) fn new(commands: &[WireFields<'_>], call_max: usize) -> (Self, CommandKind) {
+        let size: usize = commands.iter().map(|it| it.size() + OPERATION_OVERHEAD_BYTES).sum();
+        let mut call = Vec::with_capacity(size + OPERATION_OVERHEAD_BYTES);
+        let mut push = |arguments: &[&[u8]]| {
+            for argument in arguments {
+                push_argument(&mut call, argument);
+            }
+        };
+        let shape = match *commands {
+            [fields @ WireFields { kind: OperationKind::Call, value, .. }] => {
+                call.extend_from_slice(value);
+                fields.write_tail(&mut call);
+                CommandKind::Call
+            }
+            [WireFields { kind: OperationKind::Get, key, .. }] => {
+                call = call_of([b"GET", key]);
+                CommandKind::Get
+            }
+            // Use `SET` only for a chunked put: an older group must reject the put, but would accept a plain `SET`.
+            [WireFields { kind: OperationKind::Put, key, value, .. }] if value.len() > call_max => {
+                push(&[b"SET", key, value]);
+                CommandKind::Put
+            }
+            _ => {
+                push(&[OPERATIONS]);
+                for &WireFields { kind, flags, key, value, expected, .. } in commands {
+                    push(&[&[kind.number(), flags], key, value, expected]);
+                }
+                CommandKind::Operations(commands.len())
+            }
+        };
+        let body = longest_argument(&call)
+            .filter(|body| call.len() - body.len() <= UNCHUNKED_MAX.min(call_max))
+            .unwrap_or(0..call.len());
+        let (before, after) = (call[..body.start].to_vec(), call[body.end..].to_vec());
+        let (slot, reads) = (commands[0].slot(), commands[0].is_read());
+        (Self { slot, reads, before, buffer: call, body, after }, shape)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.before.len() + self.body.len() + self.after.len()
+    }
+
+    pub(super) fn body(&self) -> &[u8] {
+        &self.buffer[self.body.clone()]
+    }
+
+    pub(super) fn to_vec(&self) -> Vec<u8> {
+        [&self.before, self.body(), &self.after].concat()
+    }
+}
+
+fn longest_argument(call: &[u8]) -> Option<Range<usize>> {
+    let (mut at, mut longest) = (0, 0..0);
+    while at < call.len() {
+        let length = u32::from_le_bytes(*call[at..].first_chunk()?) as usize;
+        at += size_of::<u32>() + length;
+        if length > longest.len() {
+            longest = at - length..at;
+        }
+    }
+    (at == call.len()).then_some(longest)
+}
+
+pub(super) struct CallReply {
+    pub(super) bytes: Vec<u8>,
+    /// The numeric result, as described for [`Applied`](crate::api::Applied).
+    pub(super) number: i64,
+    pub(super) evidence: Evidence,
+    pub(super) is_chunked: bool,
+}
+
+impl CommandKind {
+    /// Fails all of the call's commands with `outcome`. Their tickets start at `ticket`.
+    pub(super) fn fail(
+        self,
+        ticket: u64,
+        outcome: Outcome<'static>,
+        evidence: Evidence,
+        completions: &mut Completions,
+    ) {
+        let count = if let Self::Operations(count) = self { count } else { 1 };
+        (ticket..).take(count).for_each(|ticket| completions.fail(ticket, outcome, evidence));
+    }
+
+    /// Decodes the reply and completes the call's commands, whose tickets start at `ticket`.
+    pub(super) fn complete(self, ticket: u64, replied: CallReply, completions: &mut Completions) {
+        let CallReply { bytes, number, evidence, is_chunked } = replied;
+        let (result, value) = match (self, &bytes[..]) {
+            (Self::Call, all) => ((Effect::Done, number), 0..all.len()),
+            (Self::Get, all @ [b'$', .., b'\r', b'\n']) => {
+                let start = all.iter().position(|&byte| byte == b'\n').map_or(0, |at| at + 1);
+                ((Effect::Done, 0), start..start.max(all.len() - 2))
+            }
+            (Self::Get, [b'_', ..]) => ((Effect::NotFound, 0), 0..0),
+            (Self::Put, [b'+', ..]) => ((Effect::Done, 0), 0..0),
+            (Self::Operations(count), [RAW, rows @ ..]) if rows.len() == 9 * count => {
+                let evidence = Evidence { atomic: count > 1, ..evidence };
+                for (ticket, [status, number @ ..]) in (ticket..).zip(rows.as_chunks::<9>().0) {
+                    let number = i64::from_le_bytes(*number);
+                    finish(ticket, Status::from_number(*status), number, evidence, completions);
+                }
+                return;
+            }
+            (Self::Operations(count), reply) if let Some((failed, status)) = parse_abort(reply) => {
+                let evidence = Evidence { atomic: count > 1, ..evidence };
+                for (at, ticket) in (ticket..).take(count).enumerate() {
+                    let status = if at == failed { status } else { Status::Aborted };
+                    finish(ticket, status, 0, evidence, completions);
+                }
+                return;
+            }
+            (_, error) => {
+                let outcome = Outcome::Rejected(error_to_rejection(error));
+                return self.fail(ticket, outcome, evidence, completions);
+            }
+        };
+        completions.push_with_buffer(ticket, result, evidence, bytes, value, is_chunked);
+    }
+}
+
+fn finish(ticket: u64, status: Status, number: i64, evidence: Evidence, to: &mut Completions) {
+    match status_to_result(status) {
+        Ok(effect) => to.push_applied(ticket, (effect, number), evidence, 0..0),
+        Err(rejection) => to.fail(ticket, Outcome::Rejected(rejection), evidence),
+    }
+}
+
+#[inline]
+pub(super) const fn status_to_result(status: Status) -> Result<Effect, Rejection> {
+    match status {
+        Status::Ok => Ok(Effect::Done),
+        Status::NotFound => Ok(Effect::NotFound),
+        Status::CompareFailed => Ok(Effect::CompareFailed),
+        Status::NotANumber => Err(Rejection::NotANumber),
+        Status::Overflow => Err(Rejection::Overflow),
+        Status::ValueTooLarge => Err(Rejection::ValueTooLarge),
+        Status::MemoryFull => Err(Rejection::MemoryFull),
+        Status::Aborted => Err(Rejection::Aborted),
+        // `WrongType` gets no variant of its own, because existing programs match `Rejection` exhaustively.
+        _ => Err(Rejection::UnknownCommand),
+    }
+}
+
+/// Parses an aborted batch's reply into the position and status of the operation that failed.
+fn parse_abort(reply: &[u8]) -> Option<(usize, Status)> {
+    let Signal::BatchAborted { position, status } = Signal::in_reply(reply)? else { return None };
+    Some((position, Status::from_number(status)))
+}
+
+/// Converts the error reply to a call that wraps native commands into a rejection.
+pub(super) fn error_to_rejection(error: &[u8]) -> Rejection {
+    match Signal::in_reply(error) {
+        Some(Signal::WrongType) => Rejection::UnknownCommand,
+        Some(Signal::Denied) => Rejection::Malformed,
+        // Any other error reports a size limit, or comes from a group that does not support long values yet.
+        _ => Rejection::ValueTooLarge,
+    }
+}

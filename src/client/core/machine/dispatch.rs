@@ -1,0 +1,200 @@
+//! Routes commands to their group's channel, and queues those that cannot be routed yet.
+//!
+//! ```text
+//!   submit ─▶ slot ─▶ redirect, or map ─▶ channel ─────▶ …
+//!               ▲          │
+//!               │          ├ migrating slot:  waits for the redirect's pause to end
+//!               │          └ no group known:  waits in `awaiting_map` for a map
+//!               └── rerouted at the next poll ◀── a channel certainly did not execute it
+//! ```
+
+use std::slice;
+
+use sunstar_base::{GroupId, Micros, Slot};
+use sunstar_txn::Step;
+use sunstar_wire::client::OperationKind;
+
+use super::Core;
+use crate::api::Rejection;
+use crate::core::planted::{PlantedBug, is_planted};
+use crate::core::redirects::{Redirect, take_expired};
+use crate::core::shared::Misrouted;
+use crate::core::unrouted::{Caller, Unrouted};
+use crate::core::wire_fields::WireFields;
+
+/// The upper bound on the remaining timeout that a retry requires. It exceeds a round trip to most clusters.
+const RETRY_TIME_MARGIN_MAX: Micros = Micros::from_millis(500);
+
+impl Core {
+    /// Stages a command or atomic batch on its slot's channel, or queues it until it can be routed. `caller` belongs to
+    /// the first command.
+    pub(super) fn route(&mut self, slot: Slot, commands: &[WireFields<'_>], caller: Caller) {
+        if caller.follows_previous
+            && !(is_planted(PlantedBug::PipelinePassesHold)
+                && (self.redirects.has_paused_commands() || !self.waiters.is_empty()))
+        {
+            self.chain_or_park(slot, &commands[0], caller);
+        } else if !self.waiters.is_empty()
+            && let Some(entry_id) = self.waiters.find_by_stream(caller.order_stream, slot)
+            && !bypasses_locks(&commands[0])
+            && !is_planted(PlantedBug::PipelinePassesHold)
+        {
+            self.waiters.add_command(entry_id, Unrouted::new(commands, caller));
+        } else if self.unmapped_slots.contains(&slot) {
+            self.await_map(Unrouted::new(commands, caller));
+        } else if self.redirects.is_paused(slot, self.shared.now)
+            && !(is_planted(PlantedBug::PipelinePassesHold) && self.redirects.has_paused_commands())
+        {
+            if caller.deadline <= self.shared.now + self.retry_margin() {
+                return self.reject(&Unrouted::new(commands, caller), Rejection::SlotMoving);
+            }
+            let resume_at = self.redirects.pause_command(slot, Unrouted::new(commands, caller));
+            self.shared.schedule_wakeup(resume_at.min(caller.deadline));
+        } else if let Some(position) = self.channel_of(slot) {
+            self.channels[position].stage(commands, caller, &mut self.shared);
+            self.mark_dirty(position);
+        } else {
+            self.await_map(Unrouted::new(commands, caller));
+        }
+    }
+
+    /// Routes a newly submitted command. Transaction steps bypass a slot's pause, because they release its locks.
+    #[inline]
+    pub(super) fn route_new(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
+        if self.redirects.has_paused_commands()
+            && bypasses_locks(command)
+            && let Some(position) = self.channel_of(slot)
+        {
+            self.channels[position].stage(slice::from_ref(command), caller, &mut self.shared);
+            return self.mark_dirty(position);
+        }
+        self.route(slot, slice::from_ref(command), caller);
+    }
+
+    /// Routes the commands that channels have returned, and those whose redirect pause has ended.
+    pub(super) fn route_pending(&mut self) {
+        let resume_at = self.redirects.resume(self.shared.now, &mut self.shared.unrouted_commands);
+        if let Some(time) = resume_at {
+            self.shared.schedule_wakeup(time);
+        }
+        if self.shared.unrouted_commands.is_empty() {
+            return;
+        }
+        let mut unrouted = std::mem::take(&mut self.shared.unrouted_commands);
+        // Sort the commands so that each frame, which has a single deadline, holds commands of about the same age.
+        unrouted.sort_by_key(|command| (command.caller.submit_order, command.caller.deadline));
+        for command in unrouted {
+            self.route(command.slot(), &command.fields(), command.caller);
+        }
+    }
+
+    /// Forwards commands that were sent to the wrong group. They follow the redirect, unless an earlier redirect or a
+    /// newer map has already changed the slot's target.
+    pub(super) fn forward_redirected(&mut self) {
+        let redirected = std::mem::take(&mut self.shared.redirected_commands);
+        for Misrouted { command, source, target, blocking_lock } in redirected {
+            let slot = command.slot();
+            self.shared.counters.rerouted += command.len() as u64;
+            if !blocking_lock.is_empty() {
+                self.wait_for_lock(command, blocking_lock);
+            } else if self.channel_of(slot) != Some(source) {
+                self.shared.unrouted_commands.push(command);
+            } else if let Some(target) = self.channel_of_group(target) {
+                let redirect = Redirect { source, target, owner: self.mapped_channel(slot) };
+                self.shared.map_stale |=
+                    self.redirects.record(slot, redirect, self.shared.now, &mut self.shared.random);
+                self.shared.unrouted_commands.push(command);
+            } else {
+                let waiting = self.redirects.remove_redirect(slot);
+                self.shared.unrouted_commands.extend(waiting);
+                self.await_map(command);
+            }
+        }
+    }
+
+    /// Discards all slot redirects, which a newer map supersedes, and requeues their paused commands.
+    pub(super) fn clear_redirects(&mut self) {
+        let waiting = self.redirects.clear();
+        self.shared.unrouted_commands.extend(waiting);
+    }
+
+    /// Rejects the commands that timed out while waiting to be routed.
+    pub(super) fn expire_unrouted(&mut self) {
+        let now = self.shared.now;
+        let mut expired = Vec::new();
+        let resume_at = self.redirects.expire(now, &mut expired);
+        self.reject_all(&expired, Rejection::SlotMoving);
+        expired.clear();
+        let mapped_by = take_expired(&mut self.awaiting_map, now, &mut expired);
+        if self.awaiting_map.is_empty() {
+            self.unmapped_slots.clear();
+        }
+        self.reject_all(&expired, Rejection::Unreachable);
+        for time in [resume_at, mapped_by].into_iter().flatten() {
+            self.shared.schedule_wakeup(time);
+        }
+    }
+
+    /// Rejects all commands that are waiting to be routed, because the client is closing.
+    pub(super) fn reject_unrouted(&mut self) {
+        self.clear_redirects();
+        let mut unrouted = std::mem::take(&mut self.shared.unrouted_commands);
+        unrouted.append(&mut self.awaiting_map);
+        let waiters = std::mem::take(&mut self.waiters).entries.into_values();
+        unrouted.extend(waiters.flat_map(|it| it.commands));
+        self.reject_all(&unrouted, Rejection::Closed);
+    }
+
+    /// Returns the channel that `slot` is routed to, by a redirect or else by the shard map.
+    pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
+        self.redirects.channel_of(slot).or_else(|| self.mapped_channel(slot))
+    }
+
+    /// Returns the group that commands for `slot` are currently sent to.
+    #[doc(hidden)]
+    #[inline]
+    pub fn group_of(&self, slot: Slot) -> Option<GroupId> {
+        self.channel_of(slot).map(|position| self.channels[position].group)
+    }
+
+    fn mapped_channel(&self, slot: Slot) -> Option<usize> {
+        self.shared.routing.as_ref()?.channel_of(slot)
+    }
+
+    /// The channel of a group that the newest map lists.
+    fn channel_of_group(&self, group: GroupId) -> Option<usize> {
+        let position = *self.channel_by_group.get(&group)?;
+        self.channels[position].is_in_map().then_some(position)
+    }
+
+    fn await_map(&mut self, command: Unrouted) {
+        self.shared.map_stale = true;
+        self.shared.schedule_wakeup(command.caller.deadline);
+        if self.shared.options.in_order {
+            self.unmapped_slots.insert(command.slot());
+        }
+        self.awaiting_map.push(command);
+    }
+
+    /// Returns the time that a command must have left to retry a migrating slot. Timing out in flight would turn a
+    /// definite rejection into an unknown outcome.
+    pub(super) fn retry_margin(&self) -> Micros {
+        RETRY_TIME_MARGIN_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
+    }
+
+    pub(super) fn reject_all(&mut self, unrouted: &[Unrouted], reason: Rejection) {
+        for command in unrouted {
+            self.reject(command, reason);
+        }
+    }
+
+    fn reject(&mut self, command: &Unrouted, reason: Rejection) {
+        for caller in command.callers() {
+            self.shared.completions.reject(caller.ticket, reason);
+        }
+    }
+}
+
+fn bypasses_locks(command: &WireFields<'_>) -> bool {
+    command.kind == OperationKind::Call && Step::passes_holds(command.value)
+}

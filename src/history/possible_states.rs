@@ -1,0 +1,236 @@
+//! Tracks the possible states of a key while it is unknown which of its unanswered writes have run.
+//!
+//! A state is a value, and the unanswered writes used to reach it. Each answer, in log order, keeps the states that
+//! match it, directly or after more such writes. A state is dropped if another has the same value and used no more
+//! writes.
+
+use sunstar_base::Time;
+
+use super::prefix_constraint::PrefixConstraint;
+use super::record::{Answer, Operation, Record, Status};
+use super::specification::ExpectedResult;
+use super::unknown_writes::{ExecutedCounts, UnknownWrites, dominates, is_blind_write};
+
+/// One possible state of a key: its value, and the writes of unknown outcome used to reach it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct KeyState {
+    pub(super) value: Option<Vec<u8>>,
+    counts: ExecutedCounts,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum PossibleStates {
+    /// The key is in one of these states.
+    Known(Vec<KeyState>),
+    /// There were too many states to track. The key may have any value until an answer reveals it.
+    TooMany,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AnswerCheck {
+    /// At least one possible state matches the answer.
+    Consistent,
+    /// No possible state matches the answer.
+    Contradicts,
+    /// The possible states are not known.
+    Undecided,
+}
+
+/// The maximum number of possible states tracked per key.
+const STATES_MAX: usize = 128;
+
+/// The maximum number of states explored for one answer.
+const EXPLORED_STATES_MAX: usize = 4_000;
+
+impl PossibleStates {
+    /// Returns the initial state, in which the key is absent.
+    pub(super) fn new(unknown: &UnknownWrites<'_>) -> Self {
+        Self::Known(vec![KeyState { value: None, counts: unknown.none_executed() }])
+    }
+
+    /// Checks the next answer, and updates the states. Only writes of unknown outcome invoked by `until` can precede
+    /// it. `None` means that no command fits between this one and the previous one.
+    pub(super) fn step(
+        &mut self,
+        unknown: &UnknownWrites<'_>,
+        prefix: PrefixConstraint<'_>,
+        until: Option<Time>,
+        record: &Record,
+        answer: &Answer,
+    ) -> AnswerCheck {
+        let Self::Known(states) = self else {
+            if let Some(value) = implied_value(&record.operation, answer) {
+                *self = Self::Known(vec![KeyState { value, counts: unknown.none_executed() }]);
+            }
+            return AnswerCheck::Undecided;
+        };
+        let next = match until.filter(|_| !unknown.is_empty()) {
+            None => Some(matching_states(states, record, answer)),
+            Some(until) => explore_states(states, unknown, prefix, until, record, answer),
+        };
+        let Some(next) = next else {
+            *self = Self::TooMany;
+            return self.step(unknown, prefix, until, record, answer);
+        };
+        if next.is_empty() {
+            return AnswerCheck::Contradicts;
+        }
+        *states = next;
+        AnswerCheck::Consistent
+    }
+}
+
+/// Returns the states that match the answer, with its command applied.
+fn matching_states(states: &mut Vec<KeyState>, record: &Record, answer: &Answer) -> Vec<KeyState> {
+    let fits = |state: &mut KeyState| state.try_apply(record, answer);
+    if states.len() == 1 && !state_matches(&states[0], record, answer) {
+        // If the only possible state does not match, leave it in `states` for the error report.
+        return Vec::new();
+    }
+    let mut states = if states.len() == 1 { std::mem::take(states) } else { states.clone() };
+    states.retain_mut(fits);
+    remove_dominated(states)
+}
+
+fn state_matches(state: &KeyState, record: &Record, answer: &Answer) -> bool {
+    let held = state.value.as_deref();
+    ExpectedResult::compute(&record.operation, held).matches(&record.operation, held, answer)
+}
+
+impl KeyState {
+    /// Applies the command if it yields `answer` in this state, and returns whether it does.
+    fn try_apply(&mut self, record: &Record, answer: &Answer) -> bool {
+        let execution = ExpectedResult::compute(&record.operation, self.value.as_deref());
+        let agrees = execution.matches(&record.operation, self.value.as_deref(), answer);
+        if agrees {
+            execution.change.apply(&mut self.value);
+        }
+        agrees
+    }
+
+    /// Returns this state after one more write of unknown outcome, or `None` if the write changes nothing.
+    fn after_write(&self, class: usize, operation: &Operation) -> Option<Self> {
+        let change = ExpectedResult::compute(operation, self.value.as_deref()).change;
+        if !change.alters_value(self.value.as_deref()) {
+            return None;
+        }
+        let mut state = self.clone();
+        change.apply(&mut state.value);
+        state.counts[class] += 1;
+        Some(state)
+    }
+}
+
+/// Returns the states that match the answer, directly or after writes of unknown outcome. `None` if too many.
+fn explore_states(
+    states: &[KeyState],
+    unknown: &UnknownWrites<'_>,
+    prefix: PrefixConstraint<'_>,
+    until: Time,
+    record: &Record,
+    answer: &Answer,
+) -> Option<Vec<KeyState>> {
+    let is_determined = implied_value(&record.operation, answer).is_some();
+    let target = ValueConstraint::for_answer(record, answer, unknown);
+    let mut next = Vec::new();
+    let mut budget = EXPLORED_STATES_MAX;
+    // This stack holds the states to explore, each with whether it is one of the initial `states`.
+    let mut waiting: Vec<(KeyState, bool)> =
+        states.iter().map(|state| (state.clone(), true)).collect();
+    while let Some((state, is_first)) = waiting.pop() {
+        budget = budget.checked_sub(1)?;
+        let mut taken = state.clone();
+        let agrees = taken.try_apply(record, answer) && prefix.allows_value(taken.value.as_deref());
+        if agrees {
+            next.push(taken);
+        }
+        if agrees && is_determined {
+            // The answer fixes the key's value, so applying more writes of unknown outcome cannot yield a better state.
+            continue;
+        }
+        for (class, operation) in unknown.available_classes(&state.counts, until) {
+            if !is_first && is_blind_write(operation) {
+                // Skip an unconditional overwrite, because it would hide the preceding write of unknown outcome.
+                continue;
+            }
+            if let Some(further) = state.after_write(class, operation)
+                && target.is_reachable_from(further.value.as_deref())
+                && prefix.allows_value(further.value.as_deref())
+            {
+                waiting.push((further, false));
+            }
+        }
+    }
+    let next = remove_dominated(next);
+    (next.len() <= STATES_MAX).then_some(next)
+}
+
+/// The value or length that an answer requires. It prunes states from which appends cannot reach it.
+enum ValueConstraint<'a> {
+    Value(&'a [u8]),
+    Length(usize),
+    Any,
+}
+
+impl<'a> ValueConstraint<'a> {
+    fn for_answer(record: &'a Record, answer: &'a Answer, unknown: &UnknownWrites<'_>) -> Self {
+        if unknown.has_read_modify_write() || answer.status != Status::Done {
+            return Self::Any;
+        }
+        match &record.operation {
+            Operation::Get => answer.value.as_deref().map_or(Self::Any, Self::Value),
+            Operation::CompareAndSet { expected: Some(expected), .. }
+            | Operation::Compare { expected: Some(expected) } => Self::Value(expected),
+            Operation::Append { value } => {
+                let length = usize::try_from(answer.number).unwrap_or(0);
+                Self::Length(length.saturating_sub(value.len()))
+            }
+            _ => Self::Any,
+        }
+    }
+
+    /// Whether appending to `held` can satisfy the constraint.
+    fn is_reachable_from(&self, held: Option<&[u8]>) -> bool {
+        let held = held.unwrap_or_default();
+        match self {
+            Self::Any => true,
+            Self::Length(length) => held.len() <= *length,
+            Self::Value(value) => value.starts_with(held),
+        }
+    }
+}
+
+/// Returns the key's value after the command, if the answer alone determines it.
+#[expect(clippy::option_option, reason = "an absent key is known too")]
+fn implied_value(operation: &Operation, answer: &Answer) -> Option<Option<Vec<u8>>> {
+    match (operation, answer.status) {
+        (Operation::Get, Status::Done) => Some(answer.value.clone()),
+        (Operation::Compare { expected }, Status::Done) => Some(expected.clone()),
+        (Operation::Get | Operation::Delete, Status::NotFound)
+        | (Operation::Delete, Status::Done) => Some(None),
+        (Operation::Put { value } | Operation::CompareAndSet { value, .. }, Status::Done) => {
+            Some(Some(value.clone()))
+        }
+        (Operation::Increment { .. }, Status::Done) => {
+            Some(Some(answer.number.to_string().into_bytes()))
+        }
+        _ => None,
+    }
+}
+
+/// Removes each state for which another has the same value and used no more writes.
+fn remove_dominated(mut states: Vec<KeyState>) -> Vec<KeyState> {
+    if states.len() < 2 {
+        return states;
+    }
+    states.sort_unstable();
+    states.dedup();
+    let mut kept: Vec<KeyState> = Vec::new();
+    for state in states {
+        let rivals = kept.iter().rev().take_while(|other| other.value == state.value);
+        if !rivals.into_iter().any(|other| dominates(&other.counts, &state.counts)) {
+            kept.push(state);
+        }
+    }
+    kept
+}

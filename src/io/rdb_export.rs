@@ -1,0 +1,77 @@
+//! Creates an RDB file for a Redis client that has sent `SYNC`. The export reads the whole cluster and blocks, so it
+//! runs on its own thread.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+
+use flume::{Receiver, Sender, TryRecvError};
+use sunstar_admin::BackupSource;
+
+use crate::system::{allocator, threads};
+
+/// The chunk size, and the maximum number of chunks queued for the core. A client that does not read keeps the queue full.
+const CHUNK_BYTES: usize = 256 << 10;
+const QUEUED_CHUNKS_MAX: usize = 8;
+
+/// A function that writes a point-in-time copy of the cluster to a temporary file.
+pub type Exporter = fn(&BackupSource) -> Result<File, String>;
+
+/// An RDB file that a background thread creates and streams. After this handle is dropped, the thread exits once the
+/// file is complete.
+pub(crate) struct Export {
+    chunks: Receiver<Chunk>,
+    /// A channel that disconnects when creating the file has finished or failed.
+    creation_done: Receiver<()>,
+}
+
+/// The next part of an export for its client.
+pub(crate) enum Chunk {
+    /// Bytes of the reply: the file's length in RESP, and then its contents.
+    Bytes(Vec<u8>),
+    End(Result<(), String>),
+}
+
+impl Export {
+    pub(crate) fn start(
+        make: impl FnOnce() -> Result<File, String> + Send + 'static,
+    ) -> io::Result<Self> {
+        let ((sender, chunks), (creation_guard, creation_done)) =
+            (flume::bounded(QUEUED_CHUNKS_MAX), flume::bounded(0));
+        let run = move || {
+            let file = make();
+            // Release unused memory first, because a slow client may block this thread for long.
+            allocator::purge();
+            drop(creation_guard);
+            let result =
+                file.and_then(|file| send_file(file, &sender).map_err(|it| it.to_string()));
+            _ = sender.send(Chunk::End(result));
+        };
+        threads::spawn("export", run).map(|_| Self { chunks, creation_done })
+    }
+
+    /// Whether the export thread is still reading the cluster's data.
+    pub(crate) fn is_creating_file(&self) -> bool {
+        !self.creation_done.is_disconnected()
+    }
+
+    pub(crate) fn poll(&self) -> Option<Chunk> {
+        match self.chunks.try_recv() {
+            Err(TryRecvError::Empty) => None,
+            chunk => {
+                Some(chunk.expect("the thread ends with a chunk, and its panic ends the process"))
+            }
+        }
+    }
+}
+
+fn send_file(mut file: File, sender: &Sender<Chunk>) -> io::Result<()> {
+    let mut bytes = format!("${}\r\n", file.metadata()?.len()).into_bytes();
+    file.rewind()?;
+    while !bytes.is_empty() {
+        sender.send(Chunk::Bytes(bytes)).or(Err(io::ErrorKind::BrokenPipe))?;
+        bytes = vec![0; CHUNK_BYTES];
+        let length = file.read(&mut bytes)?;
+        bytes.truncate(length);
+    }
+    Ok(())
+}

@@ -1,0 +1,41 @@
+//! Starts a gateway on a core without a Redis port when a cross-group transaction appears abandoned.
+//!
+//! Native clients also coordinate cross-group transactions, and only a gateway can resolve one whose coordinator is
+//! gone. The gateway is created lazily, because it costs time in every event-loop turn.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::{Micros, Time};
+use sunstar_reactor::Reactor;
+
+use crate::config::{CrossGroupMode, RespConfig};
+
+const CHECK_INTERVAL: Micros = Micros::from_millis(500);
+
+/// The command size limit. It has no effect, because a gateway without a port has no clients.
+const COMMAND_BYTES_MAX: u64 = 512 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct AbandonedTxnDetector {
+    /// The time of the last check for abandoned transactions, and the nonces of the unfinished ones that it found.
+    checked_at: Time,
+    unfinished_txns: BTreeSet<u64>,
+}
+
+impl AbandonedTxnDetector {
+    /// Returns the settings for a new gateway if a transaction was unfinished in two consecutive checks.
+    pub(super) fn check(&mut self, now: Time, reactor: &Reactor) -> Option<RespConfig> {
+        if now.since(self.checked_at) < CHECK_INTERVAL {
+            return None;
+        }
+        let unfinished_txns =
+            reactor.open_txns().iter().map(|(txn, _)| txn.transaction.nonce).collect();
+        let before = std::mem::replace(self, Self { checked_at: now, unfinished_txns });
+        (!before.unfinished_txns.is_disjoint(&self.unfinished_txns)).then(|| RespConfig {
+            cross_group: CrossGroupMode::Refuse,
+            argument_bytes_max: COMMAND_BYTES_MAX,
+            command_bytes_max: COMMAND_BYTES_MAX,
+            ..RespConfig::default()
+        })
+    }
+}

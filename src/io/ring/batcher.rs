@@ -1,0 +1,269 @@
+//! Delays requests briefly when that lets them share a round of replication.
+//!
+//! A round costs about the same for one request as for a hundred. *Closed-loop* clients, which send a new request as
+//! soon as they get a reply, drift apart until each has a round of its own. Two waits bring them together again:
+//!
+//! ```text
+//!  round in flight ──answers──▶ its clients are away ──all are back, or late──▶ next round
+//!  └─ other clients' requests are held ────────────────────────────────────────┘
+//! ```
+//!
+//! The first wait alone would leave two alternating sets of clients. Clients that pause are never waited for, and their
+//! requests are held only under *high load*, at which several rounds would compete for the disk. Under high load a
+//! short gap does not count as a pause, because a program with many connections reads their answers one after another.
+//!
+//! Only timing depends on this: to the reactor, a held request is one that the network delayed.
+
+use sunstar_base::{AlignedBuf, Micros, Time};
+use sunstar_raft::hosting::RoundTime;
+
+use crate::system::WaitParams;
+
+/// Under high load, a client that sends within this time of a reply is assumed to have waited for it.
+const THINK_TIME_MAX: Micros = Micros::from_millis(2);
+/// The score at which a client is assumed to send right after each reply. Scores are capped at twice this.
+const CLOSED_LOOP_SCORE: u8 = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct RequestPattern {
+    /// The confidence that the client is closed-loop. It rises when the gap after a reply is shorter than the request's
+    /// latency, or than `THINK_TIME_MAX` under high load. It falls when the client pauses or sends without waiting for
+    /// a reply.
+    closed_loop_score: u8,
+    last_request_at: Time,
+    /// The time and `ReplyBatch` number of the last reply, until the client's next request.
+    last_reply: Option<(Time, u64)>,
+    /// The last two replication rounds with a request from this client, newest first.
+    rounds: [Option<u64>; 2],
+}
+
+/// Batches one core's requests into replication rounds. `C` identifies a connection.
+#[derive(Debug)]
+pub(super) struct RequestBatcher<C> {
+    delayed_requests: DelayedRequests<C>,
+    /// The replication round being collected, timed from its first request.
+    next_round: ReplicationRound,
+    /// Whether the next round has a request that must not be delayed.
+    has_urgent: bool,
+    /// The previous replication round, with its start time and the number of unanswered clients.
+    in_flight_round: ReplicationRound,
+    reply_batch: ReplyBatch,
+    round_time: RoundTime,
+    /// The moving average of the time between requests.
+    request_interval: RoundTime,
+    last_request_at: Time,
+}
+
+/// Delayed requests in arrival order.
+#[derive(Debug)]
+pub(super) struct DelayedRequests<C> {
+    /// The concatenated requests. Each is word-aligned, as frames must be.
+    bytes: AlignedBuf,
+    lengths: Vec<(C, usize)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct ReplicationRound {
+    number: u64,
+    started_at: Time,
+    client_count: u32,
+}
+
+/// A set of replies sent at about the same time.
+#[derive(Debug, Default)]
+struct ReplyBatch {
+    number: u64,
+    /// The number of closed-loop clients whose next request is expected before `deadline`.
+    awaited_clients: u32,
+    deadline: Time,
+}
+
+impl<C: Copy> RequestBatcher<C> {
+    pub(super) fn new() -> Self {
+        let (
+            delayed_requests,
+            in_flight_round,
+            reply_batch,
+            round_time,
+            request_interval,
+            last_request_at,
+        ) = Default::default();
+        let next_round = ReplicationRound { number: 1, ..in_flight_round };
+        Self {
+            delayed_requests,
+            next_round,
+            has_urgent: false,
+            in_flight_round,
+            reply_batch,
+            round_time,
+            request_interval,
+            last_request_at,
+        }
+    }
+
+    /// Records that a reply is being sent to a client.
+    pub(super) fn record_reply(&mut self, now: Time, pattern: &mut RequestPattern) {
+        let round = &mut self.in_flight_round;
+        if pattern.rounds.iter_mut().any(|its| its.take_if(|its| *its == round.number).is_some()) {
+            round.client_count -= 1;
+            self.round_time.note(now.since(round.started_at));
+        } else if pattern.last_reply.is_none() {
+            self.round_time.note(now.since(pattern.last_request_at));
+        }
+        if pattern.last_reply.is_none() {
+            if self.reply_batch.awaited_clients == 0 || now >= self.reply_batch.deadline {
+                let deadline = now + Micros(self.round_time.get().0 / 2);
+                self.reply_batch = ReplyBatch {
+                    number: self.reply_batch.number + 1,
+                    awaited_clients: 0,
+                    deadline,
+                };
+            }
+            self.reply_batch.awaited_clients += u32::from(pattern.is_closed_loop());
+            pattern.last_reply = Some((now, self.reply_batch.number));
+        }
+    }
+
+    /// Delays `request` if batching is worthwhile, and returns whether it did. Otherwise the caller must serve it after
+    /// the already delayed requests.
+    pub(super) fn delay(
+        &mut self,
+        now: Time,
+        client: C,
+        pattern: &mut RequestPattern,
+        request: &[u8],
+    ) -> bool {
+        // Use a lower load threshold for delaying a pipelining client, which is waiting for a reply anyway.
+        let per_round = if pattern.last_reply.is_none() { 1 } else { 2 };
+        self.record_request(now, pattern);
+        let is_high_load = self.is_high_load(per_round);
+        let fits = self.delayed_requests.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
+        self.has_urgent =
+            !((pattern.is_closed_loop() || is_high_load) && fits && self.deadline() > now);
+        if !self.has_urgent {
+            self.delayed_requests.push(client, request);
+        }
+        !self.has_urgent
+    }
+
+    /// Starts the next replication round if it is due, after a turn's input. If this returns `true`, the caller must
+    /// serve the delayed requests.
+    pub(super) fn try_start_round(&mut self, now: Time) -> bool {
+        let begins = self.next_round.client_count > 0 && self.deadline() <= now;
+        if begins {
+            self.in_flight_round = ReplicationRound { started_at: now, ..self.next_round };
+            self.next_round = ReplicationRound {
+                number: self.next_round.number + 1,
+                ..ReplicationRound::default()
+            };
+            self.has_urgent = false;
+        }
+        begins
+    }
+
+    pub(super) const fn delayed_requests(&mut self) -> &mut DelayedRequests<C> {
+        &mut self.delayed_requests
+    }
+
+    /// Returns the event loop's wait parameters while requests are expected or delayed.
+    pub(super) fn wait_hint(&self, now: Time) -> Option<WaitParams> {
+        let ReplyBatch { awaited_clients, deadline, .. } = self.reply_batch;
+        // Wake only when all expected requests have arrived, since replication waits for them anyway.
+        let expects_many = awaited_clients > 1
+            && deadline > now
+            && self.in_flight_round.client_count == 0
+            && self.are_rounds_short();
+        let min_events = if expects_many { awaited_clients } else { 1 };
+        let due = (self.next_round.client_count > 0)
+            .then(|| self.deadline())
+            .or(expects_many.then_some(deadline))?;
+        Some(WaitParams { min_events, timeout: due.since(now) })
+    }
+
+    fn record_request(&mut self, now: Time, pattern: &mut RequestPattern) {
+        // Count a client's frames as one request if they arrive at the same time.
+        let is_new = pattern.last_request_at != now;
+        if let Some((at, batch)) = pattern.last_reply.take() {
+            self.reply_batch.awaited_clients -=
+                u32::from(batch == self.reply_batch.number && pattern.is_closed_loop());
+            let think_time = now.since(at);
+            let is_prompt = think_time <= at.since(pattern.last_request_at)
+                || think_time <= THINK_TIME_MAX && self.is_high_load(2);
+            pattern.closed_loop_score = pattern
+                .closed_loop_score
+                .saturating_add_signed(if is_prompt { 1 } else { -1 })
+                .min(2 * CLOSED_LOOP_SCORE);
+        } else if is_new {
+            pattern.closed_loop_score /= 2;
+        }
+        if is_new {
+            self.request_interval.note(now.since(self.last_request_at));
+            (self.last_request_at, pattern.last_request_at) = (now, now);
+        }
+        if pattern.rounds[0] != Some(self.next_round.number) {
+            pattern.rounds = [Some(self.next_round.number), pattern.rounds[0]];
+            if self.next_round.client_count == 0 {
+                self.next_round.started_at = now;
+            }
+            self.next_round.client_count += 1;
+        }
+    }
+
+    /// Returns when the next replication round starts if no further event occurs.
+    fn deadline(&self) -> Time {
+        let latest = self.next_round.started_at + RoundTime::HOLD_MAX;
+        match (self.in_flight_round.client_count, self.reply_batch.awaited_clients) {
+            _ if self.has_urgent || !self.are_rounds_short() => Time(0),
+            (0, 0) => Time(0),
+            (0, _) => latest.min(self.reply_batch.deadline),
+            // Bound the wait, because a client may have disconnected or its group may be stuck.
+            _ => latest.min(self.in_flight_round.started_at + Micros(4 * self.round_time.get().0)),
+        }
+    }
+
+    /// Whether more than `per_round` requests arrive during an average replication round.
+    fn is_high_load(&self, per_round: u64) -> bool {
+        self.request_interval.get().0 * per_round < self.round_time.get().0
+    }
+
+    fn are_rounds_short(&self) -> bool {
+        self.round_time.is_short()
+    }
+}
+
+impl RequestPattern {
+    const fn is_closed_loop(&self) -> bool {
+        self.closed_loop_score >= CLOSED_LOOP_SCORE
+    }
+}
+
+impl<C> Default for DelayedRequests<C> {
+    fn default() -> Self {
+        Self { bytes: AlignedBuf::new(), lengths: Vec::new() }
+    }
+}
+
+impl<C: Copy> DelayedRequests<C> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.lengths.is_empty()
+    }
+
+    /// Passes each request to `serve` and clears the queue, keeping its allocation.
+    pub(super) fn drain(&mut self, mut serve: impl FnMut(C, &[u8])) {
+        let mut start = 0;
+        for (client, length) in self.lengths.drain(..) {
+            serve(client, &self.bytes[start..][..length]);
+            start += length.next_multiple_of(size_of::<u64>());
+        }
+        self.bytes.clear();
+    }
+
+    fn push(&mut self, client: C, request: &[u8]) {
+        self.bytes.extend_from_slice(request);
+        self.bytes.pad_to_word();
+        self.lengths.push((client, request.len()));
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,63 @@
+//! Returns freed memory to the OS when a core is idle. The allocator does that on its own only during allocator calls.
+
+use sunstar_base::{Micros, Time};
+
+/// The period over which a core's work is measured.
+const CHECK_INTERVAL: Micros = Micros::from_secs(2);
+
+/// A period counts as idle if the core's busy time is below the period's length divided by this.
+const IDLE_TO_BUSY_RATIO: u64 = 20;
+
+/// A purge scans all pages, so it runs only after usage has fallen `FREED_BYTES_MIN` bytes below its peak, or after
+/// `PURGE_AFTER_BUSY_TIME` of busy time.
+const FREED_BYTES_MIN: u64 = 4 << 20;
+const PURGE_AFTER_BUSY_TIME: Micros = Micros::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct PurgePolicy {
+    /// The start time of the current measurement period, and the core's total busy time at that start.
+    period_start: (Time, Micros),
+    /// The peak memory usage and the busy time of non-idle periods, both since the last purge.
+    peak_bytes: u64,
+    busy_micros: u64,
+}
+
+impl PurgePolicy {
+    pub(super) fn is_period_over(&self, now: Time) -> bool {
+        now.since(self.period_start.0) >= CHECK_INTERVAL
+    }
+
+    /// Ends a measurement period and returns whether to purge. `busy` is the core's total busy time.
+    pub(super) fn is_due(&mut self, now: Time, busy: Micros, used_bytes: u64) -> bool {
+        let (at, before) = std::mem::replace(&mut self.period_start, (now, busy));
+        let work = busy.0.saturating_sub(before.0);
+        self.peak_bytes = self.peak_bytes.max(used_bytes);
+        if work >= now.since(at).0 / IDLE_TO_BUSY_RATIO {
+            self.busy_micros += work;
+            return false;
+        }
+        let is_due = self.peak_bytes - used_bytes >= FREED_BYTES_MIN
+            || self.busy_micros >= PURGE_AFTER_BUSY_TIME.0;
+        if is_due {
+            (self.peak_bytes, self.busy_micros) = (used_bytes, 0);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn purges_once_after_work_or_freeing_and_never_while_busy() {
+        let (mut purging, mut now, mut busy) = (PurgePolicy::default(), Time(0), Micros(0));
+        let mut period = |work_ms: u64, held_mib: u64| {
+            (now, busy) = (now + CHECK_INTERVAL, Micros(busy.0 + 1_000 * work_ms));
+            purging.is_due(now, busy, held_mib << 20)
+        };
+        let periods = [(5, 1), (900, 300), (900, 10), (5, 10), (5, 10), (5, 30), (5, 20), (5, 20)];
+        let due = periods.map(|(work_ms, held_mib)| period(work_ms, held_mib));
+        assert_eq!(due, [false, false, false, true, false, false, true, false]);
+    }
+}

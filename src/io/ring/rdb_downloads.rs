@@ -1,0 +1,224 @@
+//! Streams requested RDB files to Redis clients, as fast as each client reads.
+//!
+//! A core creates one file at a time, which no client can delay. It sends several concurrently, so a slow client does
+//! not block others.
+
+use sunstar_admin::{BackupSource, UsersAndSettings};
+use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_client::Credentials;
+
+use super::core::Core;
+use super::descriptors::FdPermit;
+use super::role::CloseReason;
+use super::sockets::Token;
+use crate::rdb_export::{Chunk, Export};
+
+/// The unsent bytes on a client's socket at which sending the RDB file pauses.
+const BACKLOG_MAX: usize = 1 << 20;
+
+/// How often a newline is sent while the RDB file is being created. Redis does this too, because proxies close idle
+/// connections.
+const KEEPALIVE_INTERVAL: Micros = Micros::from_secs(1);
+
+/// The maximum number of queued or active RDB downloads per core. Each active one uses a thread, a file and some chunks.
+const DOWNLOADS_MAX: usize = 8;
+
+/// The descriptors that an export needs for temporary files and its cluster client, excluding connections to groups.
+const EXPORT_DESCRIPTORS: u64 = 8;
+
+/// How long a client may read nothing before it is closed, like Redis' `repl-timeout`. The shorter timeout applies when
+/// a new client arrives at the download limit.
+const STALL_TIMEOUT: Micros = Micros::from_secs(60);
+const STALL_TIMEOUT_AT_LIMIT: Micros = Micros::from_secs(2);
+
+/// One client's `SYNC`. It outlives a disconnected client until the file has been created.
+pub(super) struct RdbDownload {
+    /// The RDB file being created or sent; `None` while the download is queued.
+    export: Option<Export>,
+    /// Reserves descriptors for the export thread, to which the per-port limits do not apply.
+    fd_permit: Option<FdPermit>,
+    request_id: u64,
+    connection: ConnectionId,
+    /// When the last keepalive newline was sent; `None` once the transfer has started.
+    keepalive_at: Option<Time>,
+    stall_detector: StallDetector,
+}
+
+/// Tracks how long a client has not read from its socket.
+struct StallDetector {
+    backlog: usize,
+    last_progress: Time,
+}
+
+impl StallDetector {
+    /// Records the socket's unsent bytes. Nothing is added to a full socket, so any change in its backlog means that
+    /// the client is reading.
+    fn observe(&mut self, backlog: usize, now: Time) {
+        if std::mem::replace(&mut self.backlog, backlog) != backlog || backlog < BACKLOG_MAX {
+            self.last_progress = now;
+        }
+    }
+
+    fn is_stalled_for(&self, time: Micros, now: Time) -> bool {
+        now.since(self.last_progress) >= time
+    }
+}
+
+impl RdbDownload {
+    fn is_creating_file(&self) -> bool {
+        self.export.as_ref().is_some_and(Export::is_creating_file)
+    }
+}
+
+impl Core {
+    pub(super) fn queue_export(&mut self, request_id: u64, connection: ConnectionId) {
+        let now = self.now;
+        if self.rdb_downloads.len() >= DOWNLOADS_MAX {
+            let is_stalled = |it: &RdbDownload| {
+                !it.is_creating_file()
+                    && it.stall_detector.is_stalled_for(STALL_TIMEOUT_AT_LIMIT, now)
+            };
+            let Some(at) = self.rdb_downloads.iter().position(is_stalled) else {
+                let cause =
+                    format!("{DOWNLOADS_MAX} other clients are getting one: try again later");
+                return self.finish_export(request_id, Err(cause));
+            };
+            let stalled = self.rdb_downloads.remove(at);
+            self.close_stalled(&stalled);
+            self.finish_export(stalled.request_id, Ok(()));
+        }
+        let stall_detector = StallDetector { backlog: 0, last_progress: now };
+        self.rdb_downloads.push(RdbDownload {
+            export: None,
+            fd_permit: None,
+            request_id,
+            connection,
+            keepalive_at: Some(now),
+            stall_detector,
+        });
+    }
+
+    fn start_export(&self) -> Result<(Export, FdPermit), String> {
+        let exporter = self.node.config.exporter.ok_or("this node makes none")?;
+        let source = self.export_source();
+        // Count two descriptors per group, since both ends of a connection may be in this process.
+        let count = EXPORT_DESCRIPTORS + 2 * self.peering.map().owning_groups().len() as u64;
+        let permit = self.node.fd_permits.try_acquire(count, self.descriptor_budget());
+        let permit = permit.ok_or_else(|| CloseReason::NoDescriptor.to_string())?;
+        Ok((Export::start(move || exporter(&source)).map_err(|error| error.to_string())?, permit))
+    }
+
+    /// The addresses and credentials with which a thread of this node reads the cluster.
+    pub(super) fn export_source(&self) -> BackupSource {
+        let nodes =
+            self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
+        let acl = self.auth.acl.borrow();
+        let (name, key) = acl.node_credentials();
+        let has_settings = self.reactor.cluster_version().rules().has_settings();
+        let users_and_settings = UsersAndSettings::from_users(acl.users(), has_settings);
+        let tls = self.auth.security.outbound_tls().cloned();
+        BackupSource {
+            cluster: self.node.config.cluster,
+            nodes,
+            credentials: Credentials::new(name, key),
+            tls,
+            users_and_settings,
+            backup_rate: self.node.config.backup_rate,
+        }
+    }
+
+    /// Advances every RDB download and reports finished ones to the gateway. Runs on each tick.
+    pub(super) fn pump_exports(&mut self) {
+        let mut is_creating = self.rdb_downloads.iter().any(RdbDownload::is_creating_file);
+        for mut download in std::mem::take(&mut self.rdb_downloads) {
+            match self.pump_export(&mut download, is_creating) {
+                None => {
+                    is_creating |= download.is_creating_file();
+                    self.rdb_downloads.push(download);
+                }
+                Some(result) => {
+                    if result.is_err() && download.keepalive_at.is_none() {
+                        let reason =
+                            CloseReason::ExportFailed("its RDB file could not be read to the end");
+                        self.close(Token(download.connection.0), &reason);
+                    }
+                    self.finish_export(download.request_id, result);
+                }
+            }
+        }
+    }
+
+    /// Sends a download's next chunks, and returns its result once finished. `must_wait` is set while another file is
+    /// being created.
+    fn pump_export(
+        &mut self,
+        download: &mut RdbDownload,
+        must_wait: bool,
+    ) -> Option<Result<(), String>> {
+        loop {
+            let Some(socket) = self.sockets.get(Token(download.connection.0)) else {
+                return (!download.is_creating_file()).then_some(Ok(()));
+            };
+            download.stall_detector.observe(socket.unsent_bytes(), self.now);
+            if socket.unsent_bytes() >= BACKLOG_MAX {
+                if !download.stall_detector.is_stalled_for(STALL_TIMEOUT, self.now) {
+                    return None;
+                }
+                self.close_stalled(download);
+                continue;
+            }
+            if download.export.is_none() && !must_wait {
+                match self.start_export() {
+                    Ok((export, permit)) => {
+                        (download.export, download.fd_permit) = (Some(export), Some(permit));
+                    }
+                    Err(cause) => return Some(Err(cause)),
+                }
+            }
+            match download.export.as_ref().and_then(Export::poll) {
+                Some(Chunk::Bytes(bytes)) => {
+                    download.keepalive_at = None;
+                    self.reply(download.connection, bytes);
+                }
+                Some(Chunk::End(result)) => return Some(result),
+                None => {
+                    let is_due = |at| self.now.since(at) >= KEEPALIVE_INTERVAL;
+                    if download.keepalive_at.is_some_and(is_due) {
+                        download.keepalive_at = Some(self.now);
+                        self.reply(download.connection, b"\n".to_vec());
+                    }
+                    return None;
+                }
+            }
+        }
+    }
+
+    fn close_stalled(&mut self, download: &RdbDownload) {
+        let reason = CloseReason::ExportFailed("it has stopped reading its RDB file");
+        self.close(Token(download.connection.0), &reason);
+    }
+
+    fn finish_export(&mut self, ticket: u64, result: Result<(), String>) {
+        let listener = self.resp.as_mut().expect("it has asked");
+        listener.transport.gateway.on_export(ticket, result, self.now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_socket_without_progress_is_stalled() {
+        let mut stall = StallDetector { backlog: 0, last_progress: Time(0) };
+        let (full, less) = (BACKLOG_MAX + 9, BACKLOG_MAX + 8);
+        let seen =
+            [(100, 0), (200, 5), (300, 5), (301, full), (360, less), (419, less), (420, less)];
+        let stalled = seen.into_iter().filter(|&(seconds, backlog)| {
+            let now = Time(seconds * 1_000_000);
+            stall.observe(backlog, now);
+            stall.is_stalled_for(STALL_TIMEOUT, now)
+        });
+        assert_eq!(stalled.collect::<Vec<_>>(), [(420, less)]);
+    }
+}

@@ -1,0 +1,277 @@
+//! The memory *allowance* of a log entry: the size to which the entry may grow the state.
+//!
+//! Replicas have different amounts of memory, yet must refuse the same commands. So the leader writes into each entry
+//! a size that every member has room for, and replicas only count. The size is that of the whole state, not an amount
+//! of growth: any number of entries in flight can bear the same one.
+//!
+//! That size stands for `--memory`, and bounds data and working memory together. A [`DataLimit`] stands for `maxmemory`,
+//! and bounds only data.
+
+use sunstar_store::allocation::ESTIMATE_STEP_MAX;
+use sunstar_store::slots::{Evictable, SlotTables};
+
+use super::limits::Limits;
+use crate::planted::{PlantedBug, is_planted};
+
+/// Replies up to this many bytes are cached regardless of the memory limit. A session's replies are bounded anyway.
+const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
+
+/// A cross-group transaction copies a chunked call's data this many times. So the call's memory requirement is treated
+/// as known while it stays within this multiple of the upload's size.
+const STAGED_COPY_FACTOR: u64 = 5;
+
+/// The limit on the state's size during one log entry. A command that does not grow the state always runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeLimit {
+    /// The bound on [`Machine::bytes`](crate::Machine::bytes).
+    pub bytes_max: u64,
+    /// Whether the leader cannot raise the limit. If so, a command that exceeds it is rejected as out of memory.
+    /// Otherwise the command and the rest of its frame are deferred, and the client resends them.
+    pub is_hard: bool,
+}
+
+impl SizeLimit {
+    /// No memory limit: the default for a log entry that specifies none.
+    pub const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_hard: true };
+}
+
+/// A group's share of `maxmemory` during one log entry. A command that adds data is rejected unless the data fits next
+/// to the unevictable keys. So eviction can always restore the limit, and no command evicts its own data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataLimit {
+    /// The limit, in bytes, on the size of the unevictable keys plus the data that the command adds.
+    pub bytes_max: u64,
+    /// Which keys the eviction policy may evict. They do not count against `bytes_max`.
+    pub evictable_keys: Evictable,
+    /// Whether a command that exceeds the limit is rejected. Otherwise it is deferred, as slots may migrate away.
+    pub is_hard_limit: bool,
+}
+
+impl DataLimit {
+    /// Returns how many bytes the next command may add to [`SlotTables::total_data`].
+    #[inline]
+    pub(crate) const fn growth_bytes_max(self, tables: &SlotTables) -> u64 {
+        self.bytes_max.saturating_sub(tables.total_data().unevictable(self.evictable_keys))
+    }
+}
+
+/// The memory requirement of a command that was stopped at its log entry's memory limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequiredMemory {
+    /// The smallest memory limit under which the command makes further progress.
+    pub bytes: u64,
+    /// Whether `bytes` is reliable: the command had finished, declared its size, or used memory in proportion to its
+    /// arguments. Otherwise it may need arbitrarily more.
+    pub is_size_known: bool,
+}
+
+/// The current log entry's memory limits, and the memory needed by commands that exceeded earlier limits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EntryMemoryLimits {
+    pub(crate) size_limit: SizeLimit,
+    /// The group's share of `maxmemory`, plus the size of its migrating slots, which no command can change.
+    pub(crate) data_limit: Option<DataLimit>,
+    /// The largest memory requirement of a command that was rolled back for lack of memory. Not replicated.
+    pub(crate) largest_memory_need: Option<RequiredMemory>,
+    /// The fewest bytes by which a command has exceeded the data limit. Not replicated.
+    pub(crate) data_excess_bytes: Option<u64>,
+}
+
+impl Default for EntryMemoryLimits {
+    fn default() -> Self {
+        Self {
+            size_limit: SizeLimit::UNLIMITED,
+            data_limit: None,
+            largest_memory_need: None,
+            data_excess_bytes: None,
+        }
+    }
+}
+
+impl EntryMemoryLimits {
+    /// Records that a command was rolled back for lack of memory. Returns whether the rejection is final.
+    pub(crate) fn record_shortage(&mut self, oom: OutOfMemory) -> bool {
+        match oom {
+            OutOfMemory::StateLimit(need) => {
+                self.largest_memory_need = self.largest_memory_need.max(Some(need));
+                self.size_limit.is_hard
+            }
+            OutOfMemory::DataLimit { excess_bytes } => {
+                self.data_excess_bytes =
+                    Some(self.data_excess_bytes.map_or(excess_bytes, |it| it.min(excess_bytes)));
+                self.data_limit.is_none_or(|it| it.is_hard_limit)
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OutOfMemory {
+    /// The command exceeds its log entry's limit on the size of the state.
+    StateLimit(RequiredMemory),
+    DataLimit {
+        excess_bytes: u64,
+    },
+}
+
+/// The memory available to the tables during one command. The methods take the tables' current size in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryBudget {
+    /// The size of the tables when the command began.
+    baseline_bytes: u64,
+    /// The total size of the chunks in which the command was uploaded, or 0.
+    staged_bytes: u64,
+    /// The size of the sessions and host metadata, in bytes.
+    overhead_bytes: u64,
+    /// The limit on the size of the whole state, in bytes.
+    bytes_max: u64,
+    /// Bytes beyond `bytes_max` for commands that add no user data. TTLs, `WATCH` marks, blocked clients, `ONCE`
+    /// records and the target of an `LMOVE` take a little memory, and applications need them in order to free more.
+    reserve_bytes: u64,
+    journal_bytes_max: u64,
+    /// The limit on [`SlotTables::total_data`] for a command that adds user data.
+    data_bytes_max: u64,
+    /// Whether the memory limit cannot be raised and the command is never rerun, so it may return a partial result.
+    pub(crate) is_final_attempt: bool,
+}
+
+impl MemoryBudget {
+    /// The budget for work that must never be rejected.
+    pub(crate) const UNLIMITED: Self = Self {
+        baseline_bytes: 0,
+        staged_bytes: 0,
+        overhead_bytes: 0,
+        bytes_max: u64::MAX,
+        reserve_bytes: 0,
+        journal_bytes_max: 0,
+        data_bytes_max: u64::MAX,
+        is_final_attempt: false,
+    };
+
+    /// Creates the budget for one command. `baseline_bytes` counts the tables, `overhead_bytes` the sessions and metadata.
+    pub(crate) fn new(
+        size_limit: SizeLimit,
+        limits: &Limits,
+        baseline_bytes: u64,
+        overhead_bytes: u64,
+    ) -> Self {
+        let bytes_max =
+            if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { size_limit.bytes_max };
+        let reserve_bytes = bytes_max / 16 + limits.reserve_bytes_min;
+        Self {
+            baseline_bytes,
+            overhead_bytes,
+            bytes_max,
+            reserve_bytes,
+            journal_bytes_max: limits.journal_max,
+            ..Self::UNLIMITED
+        }
+    }
+
+    /// Applies the group's `maxmemory` limit to the next command on these tables.
+    #[inline]
+    pub(crate) const fn set_data_limit(&mut self, limit: DataLimit, tables: &SlotTables) {
+        self.data_bytes_max =
+            tables.total_data().bytes.saturating_add(limit.growth_bytes_max(tables));
+    }
+
+    /// Checks the data limit at the end of a command that adds user data.
+    #[inline]
+    pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), OutOfMemory> {
+        self.check_data_with_extra(tables, 0)
+    }
+
+    /// Like [`Self::check_data`], but counts `more` additional bytes of data.
+    #[inline]
+    pub(crate) const fn check_data_with_extra(
+        &self,
+        tables: &SlotTables,
+        more: u64,
+    ) -> Result<(), OutOfMemory> {
+        match (tables.total_data().bytes + more).saturating_sub(self.data_bytes_max) {
+            0 => Ok(()),
+            excess_bytes => Err(OutOfMemory::DataLimit { excess_bytes }),
+        }
+    }
+
+    /// Checks the data limit in the middle of a call, with slack because the call may still remove data.
+    #[inline]
+    pub(crate) const fn check_data_mid_call(&self, tables: &SlotTables) -> Result<(), OutOfMemory> {
+        let data_max = self.data_bytes_max.saturating_add(self.journal_bytes_max);
+        if tables.total_data().bytes <= data_max { Ok(()) } else { self.check_data(tables) }
+    }
+
+    /// On a final attempt, returns how many bytes a call that adds no user data may still store.
+    pub(crate) fn final_attempt_headroom(&self, tables: u64) -> Option<u64> {
+        self.is_final_attempt.then(|| self.table_bytes_max().saturating_sub(tables))
+    }
+
+    /// Returns a threshold: a native command needs no memory check if the tables plus twice its size stay below it.
+    pub(crate) const fn unchecked_bytes_max(size_limit: SizeLimit, others: u64) -> u64 {
+        size_limit.bytes_max.saturating_sub(others + 2 * ESTIMATE_STEP_MAX)
+    }
+
+    /// Subtracts `bytes`, the size of the command's own uploaded chunks, from the tables' initial size.
+    pub(crate) const fn exclude_staged_bytes(&mut self, bytes: u64) {
+        self.baseline_bytes = self.baseline_bytes.saturating_sub(bytes);
+        self.staged_bytes = bytes;
+    }
+
+    /// Exempts the tables' growth so far from the memory limit. A cross-group transaction must store internal records
+    /// even to remove keys or to finish, so otherwise a full node would stay full. The records are bounded: a slot has
+    /// one prepare record and one abort fence, and commit decisions are short-lived.
+    pub(crate) fn exempt_growth(&mut self, tables: u64) {
+        self.baseline_bytes = self.baseline_bytes.max(tables);
+    }
+
+    /// Checks the memory limit at the end of a command.
+    pub(crate) fn check(&self, tables: u64, adds_data: bool) -> Result<(), OutOfMemory> {
+        self.check_size(tables, if adds_data { 0 } else { self.reserve_bytes }, true)
+    }
+
+    /// Checks the memory limit in the middle of a call, which may still remove data. `used_bytes`: the size of the tables
+    /// plus the call's journal.
+    pub(crate) fn check_mid_call(&self, used_bytes: u64) -> Result<(), OutOfMemory> {
+        let is_bounded = used_bytes.saturating_sub(self.baseline_bytes)
+            <= STAGED_COPY_FACTOR * self.staged_bytes;
+        let counted_bytes = used_bytes.saturating_sub(self.journal_bytes_max);
+        self.check_size(counted_bytes, self.reserve_bytes, is_bounded)
+    }
+
+    /// Returns the bytes that a call may use beyond `used_bytes` before [`Self::check_mid_call`] fails.
+    pub(crate) fn remaining_bytes(&self, used_bytes: u64) -> u64 {
+        self.table_bytes_max().saturating_add(self.journal_bytes_max).saturating_sub(used_bytes)
+    }
+
+    /// Returns the out-of-memory error for a call that has used up its budget and needs an unknown amount more.
+    pub(crate) fn exhausted_error(&self) -> OutOfMemory {
+        let bytes = self.table_bytes_max().saturating_add(self.overhead_bytes + 1);
+        OutOfMemory::StateLimit(RequiredMemory { bytes, is_size_known: false })
+    }
+
+    fn table_bytes_max(&self) -> u64 {
+        self.bytes_max
+            .saturating_add(self.reserve_bytes)
+            .saturating_sub(self.overhead_bytes)
+            .max(self.baseline_bytes)
+    }
+
+    /// Checks that the session has memory to cache a call's reply. Reads among pipelined writes are cached too, so
+    /// replies are rejected only once the sessions already exceed `journal_max`.
+    pub(crate) fn check_reply_fits(&self, tables: u64, reply: usize) -> Result<(), OutOfMemory> {
+        if reply <= SMALL_REPLY_BYTES_MAX || self.overhead_bytes <= self.journal_bytes_max {
+            return Ok(());
+        }
+        self.check_size(tables + reply as u64, self.reserve_bytes, true)
+    }
+
+    fn check_size(&self, tables: u64, extra: u64, is_size_known: bool) -> Result<(), OutOfMemory> {
+        let bytes = tables + self.overhead_bytes;
+        let fits = tables <= self.baseline_bytes || bytes <= self.bytes_max.saturating_add(extra);
+        if fits {
+            Ok(())
+        } else {
+            Err(OutOfMemory::StateLimit(RequiredMemory { bytes, is_size_known }))
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Protects the elements pushed for blocked clients while several calls share one transaction.
+//!
+//! Blocked clients are served at the end of the transaction, not after each call. So no later call may use a key that
+//! an earlier call has filled for them.
+
+use sunstar_store::indexes::{KeyLock, LockMode};
+use sunstar_store::table::Location;
+
+use super::wait_queues::find_queue;
+use crate::calls::Outcome;
+use crate::calls::failure::over_limit;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::wait::queue_id_of;
+
+pub(crate) struct AwaitedKeys {
+    /// Whether several calls share the transaction. With one call, or in older cluster versions, no key is protected.
+    is_shared_transaction: bool,
+    /// The sorted keys to which earlier calls have pushed elements for a blocked client.
+    keys: Vec<KeyLock>,
+    /// How many of the transaction's created keys have been checked for waiters.
+    checked_key_count: usize,
+}
+
+impl AwaitedKeys {
+    pub(crate) const fn new(is_shared_transaction: bool) -> Self {
+        Self { is_shared_transaction, keys: Vec::new(), checked_key_count: 0 }
+    }
+
+    /// Runs the next call, failing if it uses a key filled for a blocked client. The gateway then runs the calls
+    /// separately.
+    pub(crate) fn run_and_track(
+        &mut self,
+        space: &mut Keyspace<'_>,
+        call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
+    ) -> Outcome {
+        let outcome =
+            if self.keys.is_empty() { call(space) } else { self.run_checking_keys(space, call) };
+        for (kind, database, key) in space.ready_keys.iter().skip(self.checked_key_count) {
+            if self.is_shared_transaction
+                && find_queue(space, queue_id_of(*kind, *database, key)).is_some()
+            {
+                let key = KeyLock::of_key(Location::of_key(key), LockMode::Exclusive);
+                self.keys.insert(self.keys.partition_point(|&it| it < key), key);
+            }
+        }
+        self.checked_key_count = space.ready_keys.len();
+        outcome
+    }
+
+    fn run_checking_keys(
+        &self,
+        space: &mut Keyspace<'_>,
+        call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
+    ) -> Outcome {
+        let earlier = space.key_usage.keys.take();
+        let outcome = call(space);
+        let used = space.key_usage.keys.replace(earlier);
+        let is_awaited = used.iter().any(|key| key.conflict_with(&self.keys).is_some());
+        space.key_usage.keys.get_mut().extend(used);
+        if is_awaited {
+            Err(over_limit("TRYAGAIN a waiting client goes first".to_owned()))
+        } else {
+            outcome
+        }
+    }
+}

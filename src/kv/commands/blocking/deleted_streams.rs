@@ -1,0 +1,29 @@
+//! Wakes the clients blocked on a stream that was deleted, overwritten or has expired.
+//!
+//! A blocked `XREADGROUP` must then fail. But a key can be removed outside any call, where no client can be served. So
+//! the clients are asked to renew their waits immediately, which reruns their commands. The request changes no state,
+//! and is harmless if the removal was rolled back.
+
+use sunstar_store::collection::Kind;
+use sunstar_store::table::{Entry, Name};
+use sunstar_txn::locks::WaitNotice;
+
+use super::records::locate_queue;
+use crate::calls::wait::queue_id_of;
+use crate::state::State;
+use crate::state::waiters::wakeup_token;
+
+/// Queues a renewal notice for each client blocked on a stream that this log entry removed.
+pub(crate) fn wake_stream_readers(state: &mut State) {
+    for (database, key) in state.tables.events_mut().take_removed_streams() {
+        let (slot, name) = locate_queue(queue_id_of(Kind::Stream, database, &key));
+        let queue =
+            state.tables.live_entry(slot, Name::of_record(&name)).and_then(Entry::collection);
+        let Some(queue) = queue else { continue };
+        let tokens =
+            queue.iter().filter_map(|member| member.name.get(size_of::<u16>()..)).map(wakeup_token);
+        state
+            .wakeups
+            .extend(tokens.map(|token| (token, WaitNotice { token, pause_ms: 0 }.encode())));
+    }
+}

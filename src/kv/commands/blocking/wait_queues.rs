@@ -1,0 +1,161 @@
+//! The FIFO wait queue of the clients blocked on each key.
+
+use sunstar_base::Slot;
+use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::slots::SlotTables;
+use sunstar_store::table::Name;
+use sunstar_txn::locks::WaitNotice;
+
+use super::records::{RECORD_TTL_MS, locate_queue};
+use crate::calls::Outcome;
+use crate::calls::failure::static_error;
+use crate::calls::keyspace::Keyspace;
+use crate::planted::{PlantedBug, is_planted};
+use crate::state::waiters::{Waiter, wakeup_token};
+
+/// How often a waiter must be renewed, and how long its lease lasts, in milliseconds.
+const RENEWAL_INTERVAL_MS: u64 = 1_000;
+const LEASE_MS: u64 = 3_000;
+
+/// The limit on clients blocked on one key. A single log entry may have to serve them all.
+const QUEUE_LEN_MAX: usize = 65_536;
+
+/// Drops a few dead waiters from each wait queue, and fails if a queue is still full.
+pub(super) fn ensure_capacity(space: &mut Keyspace<'_>, queue_ids: &[u64]) -> Outcome {
+    for &queue_id in queue_ids {
+        // Waiters whose clients died must not pile up at a key that nobody pushes to.
+        for _ in 0..2 {
+            if let Some((slot, first, None)) = waiter_at_rank(space, queue_id, 0) {
+                space.in_scope(slot, space.scope, |space| dequeue(space, &first, &[queue_id]));
+            }
+        }
+        if find_queue(space, queue_id).is_some_and(|queue_id| queue_id.len() >= QUEUE_LEN_MAX) {
+            return Err(static_error("ERR too many clients wait for this key"));
+        }
+    }
+    Ok(())
+}
+
+/// Renews the waiter's lease, and appends it to each of its wait queues that lacks it.
+pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) {
+    let (now, member) = (space.now_ms(), &encode_queue_member(space.slot, name));
+    waiter.lease_end = (now + LEASE_MS).min(waiter.deadline);
+    waiter.leader_term = space.tables().context().leader_term_id;
+    space.put_record(name, &waiter.encode(), now + RECORD_TTL_MS);
+    for (slot, queue_id) in waiter.queues.iter().copied().map(locate_queue) {
+        let expiry = space.tables().now_ms(slot) + RECORD_TTL_MS;
+        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&queue_id));
+        cursor.edit(Kind::SortedSet, |queue_id| {
+            if !queue_id.contains(member) {
+                let last =
+                    queue_id.len().checked_sub(1).map_or(0.0, |rank| queue_id.at(rank).score());
+                let is_first = is_planted(PlantedBug::NewestWaiterFirst) && !queue_id.is_empty();
+                let score = if is_first { queue_id.at(0).score() - 1.0 } else { last + 1.0 };
+                queue_id.set_score(member, score);
+            }
+        });
+        cursor.set_expiry(expiry);
+    }
+}
+
+/// Inserts a waiter into a wait queue just before `other`. Returns false if `other` is not queued.
+pub(super) fn enqueue_before(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    queue_id: u64,
+    slot: Slot,
+    other: &[u8],
+) -> bool {
+    let score = find_queue(space, queue_id)
+        .and_then(|queue_id| queue_id.score(&encode_queue_member(slot, other)));
+    let Some(score) = score else { return false };
+    let (member, (slot, queue_id)) =
+        (encode_queue_member(space.slot, name), locate_queue(queue_id));
+    let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&queue_id));
+    // The scores of ordinary waiters are at least 1 apart, so this one falls between two of them.
+    cursor.edit(Kind::SortedSet, |queue_id| queue_id.set_score(&member, score - 0.5));
+    true
+}
+
+/// Dequeues a waiter, stores its reply, and queues the reply for sending to its client.
+pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
+    dequeue(space, name, &waiter.queues);
+    let mut waiter = Waiter { queues: Vec::new(), join_info: Vec::new(), reply, ..waiter };
+    space.put_record(name, &waiter.encode(), space.now_ms() + RECORD_TTL_MS);
+    let token = wakeup_token(name);
+    if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_bytes_max {
+        // The reply does not fit a frame, so the client is asked to renew immediately and fetch it.
+        waiter.reply = WaitNotice { token, pause_ms: 0 }.encode();
+    }
+    space.state_mut().wakeups.push((token, waiter.reply));
+}
+
+/// Returns the ID of the extra queue that lists all of a slot's cross-group waiters. Locks and wait queues hash keys
+/// differently, so a key's queue cannot be found from its lock.
+pub(super) fn slot_queue_id(slot: Slot) -> u64 {
+    slot.number().into()
+}
+
+/// Returns whether any client is blocked on both a key of `slot` and keys of other groups.
+pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
+    tables.live_entry(slot, Name::of_record(&locate_queue(slot_queue_id(slot)).1)).is_some()
+}
+
+/// Returns the time of the next renewal. All waiters renew at the same moments, so that their renewals share log entries.
+pub(super) const fn next_renewal(now: u64) -> u64 {
+    (now + RENEWAL_INTERVAL_MS / 10).next_multiple_of(RENEWAL_INTERVAL_MS)
+}
+
+pub(super) fn remove_waiter(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
+    dequeue(space, name, &waiter.queues);
+    space.record_cursor(name).remove();
+}
+
+pub(super) fn dequeue(space: &mut Keyspace<'_>, name: &[u8], queue_ids: &[u64]) {
+    let (member, tables) = (encode_queue_member(space.slot, name), space.tables_mut());
+    for (slot, queue_id) in queue_ids.iter().copied().map(locate_queue) {
+        if tables.serves(slot) {
+            let mut cursor = tables.live_cursor(slot, Name::of_record(&queue_id));
+            cursor.edit(Kind::SortedSet, |queue_id| queue_id.remove(&member));
+        }
+    }
+}
+
+/// Returns the slot and name at position `rank` of a wait queue, and the waiter if it is still waiting.
+pub(super) fn waiter_at_rank(
+    space: &Keyspace<'_>,
+    queue_id: u64,
+    rank: usize,
+) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
+    let members = find_queue(space, queue_id)?;
+    let member = members.range(rank..rank + 1).next()?.name;
+    let (slot, name, waiter) = waiter_for_member(space.tables(), queue_id, member)?;
+    Some((slot, name.to_vec(), waiter))
+}
+
+/// Decodes a wait queue member into its slot and name, and the waiter if it is still waiting.
+pub(super) fn waiter_for_member<'m>(
+    tables: &SlotTables,
+    queue_id: u64,
+    member: &'m [u8],
+) -> Option<(Slot, &'m [u8], Option<Waiter>)> {
+    let (slot, name) = member.split_first_chunk()?;
+    let slot = Slot::new(u16::from_le_bytes(*slot))?;
+    let waiter = Waiter::find(tables, slot, name)
+        .filter(|it| tables.owns(slot) && it.queues.contains(&queue_id));
+    Some((slot, name, waiter))
+}
+
+fn encode_queue_member(slot: Slot, name: &[u8]) -> Vec<u8> {
+    [&slot.number().to_le_bytes(), name].concat()
+}
+
+pub(super) fn find_queue<'a>(space: &'a Keyspace<'_>, queue_id: u64) -> Option<Collection<'a>> {
+    queue_members(space.tables(), queue_id)
+}
+
+pub(super) fn queue_members(tables: &SlotTables, queue_id: u64) -> Option<Collection<'_>> {
+    let (slot, name) = locate_queue(queue_id);
+    let record = tables.live_entry(slot, Name::of_record(&name))?;
+    record.collection().filter(|queue_id| queue_id.kind() == Kind::SortedSet)
+}

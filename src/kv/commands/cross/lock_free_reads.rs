@@ -1,0 +1,175 @@
+//! Lock-free reads across groups. If no key's version stamp changes between two rounds of reads, all replies were valid
+//! together at some instant between the rounds.
+
+use sunstar_base::limits::KEY_MAX;
+use sunstar_base::resp::{Protocol, Writer};
+use sunstar_base::{Index, Slot};
+use sunstar_commands::Id;
+use sunstar_store::collection::Kind;
+use sunstar_store::encoding::content_hash;
+use sunstar_store::indexes::LockMode;
+use sunstar_store::slots::SlotTables;
+use sunstar_store::table::{Entry, Location, Name};
+use sunstar_txn::Answer;
+use sunstar_txn::dating::ValidityWindow;
+use sunstar_txn::encoding::take_argument;
+use sunstar_txn::envelope::strip_age_prefix;
+
+use super::answers::write_answer;
+use crate::calls::Outcome;
+use crate::calls::call::Call;
+use crate::calls::failure::Failure;
+use crate::calls::keyspace::{Keyspace, LogOrigin};
+use crate::calls::reply::Reply;
+use crate::commands::keyspace::slots::{key_count, served_slots_from};
+use crate::locks::conflicts::is_unlocked;
+use crate::planted::{PlantedBug, is_planted};
+use crate::state::State;
+use crate::state::applied::index_of_version;
+
+/// The largest value that the `AGE GET` fast path returns. It is far below every reply limit.
+const FAST_PATH_BYTES_MAX: usize = 4 << 10;
+
+/// Handles `PEEK`, a read with a version stamp of its keys, or `STAMP` (the stamp alone) if not `wants_reply`.
+pub(crate) fn read_with_stamp(
+    space: &mut Keyspace<'_>,
+    mut call: Call<'_>,
+    wants_reply: bool,
+    reply: &mut Reply,
+) -> Outcome {
+    call.scope.is_across = true;
+    let mut validity = ValidityWindow::default();
+    let stamp = space.in_scope(space.slot, call.scope, |space| {
+        let counters = [space.log_origin.group.0.into(), space.tables().last_bulk_removal()];
+        let first = content_hash::of_counters(space.rules(), counters);
+        if call.id() == Some(Id::CALL_COUNTSLOTS) {
+            return Ok(slots_version_stamp(space, first));
+        }
+        call.keys().try_fold(first, |stamp, key| {
+            space.check_key(key)?;
+            // The check continues after a lock conflict, so that the read waits for all its keys at once.
+            _ = space.check_key_lock(key, LockMode::Shared);
+            sunstar_meter::charge_bytes(20, key.len());
+            // A missing key has no version but may have been created and deleted, so the slot's last removal is used.
+            let entry = space.entry(key);
+            validity = validity.and(validity_window(space, key, entry));
+            let key_stamp = match entry {
+                Some(entry) => [1 + space.expired_field_count(key, entry), entry.meta().version],
+                None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
+                None => [0, space.tables().last_removal_version(Slot::of_key(key))],
+            };
+            Ok::<_, Failure>(content_hash::of_words(stamp, &key_stamp))
+        })
+    });
+    if matches!(stamp, Err(Failure::SlotNotServed)) {
+        return write_answer(reply, &Answer::Foreign);
+    }
+    if space.may_queue_for_lock() {
+        return Err(Failure::Locked);
+    }
+    let mut rest = Vec::new();
+    if !wants_reply {
+        validity.write(&mut rest);
+    }
+    write_answer(reply, &Answer::Stamped(stamp?, &rest))?;
+    if wants_reply { call.run(space, reply) } else { Ok(()) }
+}
+
+/// Returns the time window in which a read of `key` is valid. Clocks differ slightly, so keys with the same expiry may
+/// expire at different moments in different groups.
+fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> ValidityWindow {
+    let (any, slot) = (ValidityWindow::default(), Slot::of_key(key));
+    let Some(entry) = entry else { return ValidityWindow { locked_at: space.unix_ms(), ..any } };
+    let [_, next] = space.tables().deadlines_around(slot, entry);
+    let to_unix_ms =
+        |deadline: u64| deadline.saturating_add_signed(space.tables().wall_offset_ms(slot));
+    // A hash may have lost expired fields at an unknown time, so its reply is valid only from now on.
+    let locked_at = if entry.kind() == Some(Kind::Hash) { space.unix_ms() } else { any.locked_at };
+    ValidityWindow { locked_at, expiry: next.map_or(any.expiry, to_unix_ms), ..any }
+}
+
+/// Returns a stamp that changes whenever a key is added to or removed from the slots that `COUNTSLOTS` counts. It is a
+/// sum, so it does not depend on how locks split the slots among calls.
+fn slots_version_stamp(space: &Keyspace<'_>, seed: u64) -> u64 {
+    let stamp_of = |slot: Slot| {
+        let (removal, keys) =
+            (space.tables().last_removal_version(slot), key_count(space, slot) as u64);
+        if (removal, keys) == (0, 0) {
+            return seed;
+        }
+        content_hash::of_words(seed, &[slot.number().into(), removal, keys])
+    };
+    served_slots_from(space.tables(), space.slot).map(stamp_of).fold(0, u64::wrapping_add)
+}
+
+/// Runs a read and also returns the log index of its keys' last change (`AGE`). A pipeline's reads are mutually
+/// consistent if all those indexes were committed before the gateway sent the pipeline.
+pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
+    let (slot, origin) = (space.slot, space.log_origin);
+    let last = space.in_scope(slot, call.scope, |space| {
+        let change_of = |key| match space.entry(key) {
+            Some(entry) if space.expired_field_count(key, entry) > 0 => origin.log_position.index,
+            entry => last_change_index(space.tables(), origin, slot, entry),
+        };
+        call.keys()
+            .map(change_of)
+            .max()
+            .unwrap_or(log_index(origin, space.tables().last_bulk_removal()))
+    });
+    write_answer(reply, &Answer::Stamped(last.0, &[]))?;
+    let start = reply.len();
+    space.reply_header_len = start;
+    let outcome = call.run(space, reply);
+    reply.catch_error(start, outcome)
+}
+
+/// The fast path of [`read_age`] for a plain `GET`. Returns `None`, with no side effects, if it does not
+/// apply.
+#[inline]
+pub(crate) fn get_with_change_index(
+    state: &State,
+    origin: LogOrigin,
+    slot: Slot,
+    call: &[u8],
+) -> Option<Vec<u8>> {
+    let mut rest = strip_age_prefix(call)?.strip_prefix(b"\x03\0\0\0GET")?;
+    let (key, tables) = (take_argument(&mut rest).filter(|_| rest.is_empty())?, &state.tables);
+    let (at, name) = (Location::of_key(key), Name::of_key(key));
+    let is_plain = at.slot == slot && key.len() <= KEY_MAX && tables.context().rules.locks_keys();
+    if !(is_plain && tables.serves(slot) && is_unlocked(tables, at, key, LockMode::Shared)) {
+        return None;
+    }
+    let entry = tables.live_entry_at(at, name);
+    let value = match entry {
+        Some(entry) => Some(entry.text()?.as_short().filter(|it| it.len() <= FAST_PATH_BYTES_MAX)?),
+        None => None,
+    };
+    tables.touch(at, name);
+    state.lookups.update(|it| it.with_lookup(entry.is_some()));
+    let mut bytes = Vec::with_capacity(24 + value.map_or(0, <[u8]>::len));
+    Answer::begin_stamped(last_change_index(tables, origin, slot, entry).0, &mut bytes);
+    let mut writer = Writer::new(&mut bytes, Protocol::Resp3);
+    match value {
+        Some(value) => writer.bulk(value),
+        None => writer.null(),
+    }
+    Some(bytes)
+}
+
+/// Returns the index of the last log entry that may have changed a key. `entry` is `None` for a missing key.
+fn last_change_index(
+    tables: &SlotTables,
+    origin: LogOrigin,
+    slot: Slot,
+    entry: Option<&Entry>,
+) -> Index {
+    let version = entry.map_or_else(|| tables.last_removal_version(slot), |it| it.meta().version);
+    log_index(origin, version).max(log_index(origin, tables.last_bulk_removal()))
+}
+
+/// Returns a key version's log index; 0 for a version from another group, since the slot's arrival is tracked separately.
+fn log_index(origin: LogOrigin, version: u64) -> Index {
+    index_of_version(origin.group, version)
+        .filter(|&index| index <= origin.log_position.index)
+        .unwrap_or_default()
+}

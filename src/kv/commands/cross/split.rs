@@ -1,0 +1,292 @@
+//! Splits a transaction's command that has a key outside the primary slot into *requests*, each for the keys of one slot.
+//!
+//! `LMOVE` is a pop and a push, whatever the length of its lists. A trial run at the gateway splits commands in the
+//! same way, and has every reply. If the primary slot lacks a reply, it continues only to discover the next requests,
+//! and is then rolled back.
+
+use sunstar_base::Slot;
+use sunstar_commands::Id;
+
+use super::placeholders::placeholder_reply;
+use super::replies::{parse_bulk, parse_int, skip_line};
+use super::requests::{run_in_key_slot, run_in_slot_of};
+use super::scratch_tables::check_syntax;
+use super::transfers::ADD_ELEMENT_REQUEST;
+use super::{dumped_values, multi_slot};
+use crate::calls::arguments::is_arg;
+use crate::calls::failure::{Failure, WRONG_TYPE};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::wait::WaitAttempt;
+use crate::calls::{Args, Handler, Outcome};
+use crate::commands::keys::sort;
+use crate::commands::streams::validate_group_read;
+use crate::commands::strings::mset::MsetArgs;
+
+/// Executes a command of which at least one key is outside the primary slot.
+#[cold]
+pub(crate) fn run_cross_slot(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let keys: Vec<_> = args.keys().collect();
+    for key in &keys {
+        space.check_key_length(key)?;
+    }
+    let start = reply.len();
+    let sorts_here = is_nonlocal_sort(space, args);
+    let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
+    if sorts_here || !has_one_slot && !has_predictable_requests(args.id()) {
+        space.remote_calls.iter_mut().for_each(|remote| remote.needs_primary_slot = true);
+    }
+    match args.id() {
+        _ if sorts_here => multi_slot::run_on_fetched_values(space, args, reply),
+        _ if has_one_slot => forward_to_slot(space, args, keys[0], &args[1..], reply),
+        Id::RENAME | Id::RENAMENX | Id::COPY => dumped_values::copy_or_rename(space, args, reply),
+        id => per_slot_handler(id).unwrap_or(multi_slot::run_on_fetched_values)(space, args, reply),
+    }?;
+    if reply.len() == start {
+        reply.null();
+    }
+    Ok(())
+}
+
+/// Returns the handler that splits a command on several slots into commands on one. `None` if the command needs whole
+/// values.
+pub(crate) fn per_slot_handler(id: Id) -> Option<Handler> {
+    Some(match id {
+        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => sum_per_key,
+        Id::MGET => mget,
+        Id::MSET | Id::MSETEX | Id::MSETNX => mset,
+        Id::LMOVE | Id::BLMOVE | Id::RPOPLPUSH | Id::BRPOPLPUSH => move_element,
+        Id::SMOVE => move_member,
+        Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX => pop_first_nonempty::<1>,
+        Id::LMPOP | Id::ZMPOP => pop_first_nonempty::<2>,
+        Id::BLMPOP | Id::BZMPOP => pop_first_nonempty::<3>,
+        Id::XREAD | Id::XREADGROUP => read_streams,
+        _ => return None,
+    })
+}
+
+/// Returns whether the command is a `SORT` that the slot of its source cannot execute by itself.
+pub(crate) fn is_nonlocal_sort(space: &Keyspace<'_>, args: Args<'_>) -> bool {
+    matches!(args.id(), Id::SORT | Id::SORT_RO)
+        && (sort::has_patterns(args) || sort::is_ordered_for_script(space, args))
+}
+
+/// Runs a `SORT` whose named keys are in this slot. Its patterns may still name keys of other slots.
+pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if space.remote_calls.is_none() || !sort::has_patterns(args) {
+        return sort::sort(space, args, reply);
+    }
+    // The commands that replace the `SORT` send their own keyspace events.
+    let touches = space.tables_mut().events_mut().replace_changes(None);
+    let outcome = run_cross_slot(space, args, reply);
+    space.tables_mut().events_mut().replace_changes(touches);
+    outcome
+}
+
+/// Returns whether a keyless dry run can predict a multi-slot command's requests, which saves a round trip.
+const fn has_predictable_requests(id: Id) -> bool {
+    match id {
+        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET | Id::MSETEX => true,
+        // Blocking pops are predictable: the gateway has found an element in the last key, and made its slot the primary.
+        id => matches!(
+            id,
+            Id::BLPOP | Id::BRPOP | Id::BLMPOP | Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP
+        ),
+    }
+}
+
+/// Returns whether a watched key in another slot still has the version token that `WATCH` returned.
+pub(crate) fn is_watched_key_unchanged(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    token: &[u8],
+) -> Result<bool, Failure> {
+    let response =
+        space.in_database(0, |space| run_in_slot_of(space, key, &[b"EXEC", b"1", key, token]))?;
+    Ok(response.is_none_or(|response| response.starts_with(b"*")))
+}
+
+fn uppercase_name(args: Args<'_>) -> Vec<u8> {
+    args[0].to_ascii_uppercase()
+}
+
+/// Forwards the client's command to the slot of `key`, with the arguments `rest`.
+fn forward_to_slot(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    key: &[u8],
+    rest: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
+    let response = run_in_slot_of(space, key, &[&[&uppercase_name(args)[..]], rest].concat())?;
+    reply.push_raw(response.as_deref().unwrap_or_else(|| placeholder_reply(args.id())));
+    Ok(())
+}
+
+fn sum_per_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (name, mut sum) = (uppercase_name(args), 0);
+    for key in &args[1..] {
+        sum += run_in_key_slot(space, &[&name, key])?.as_deref().map_or(0, parse_int);
+    }
+    reply.integer(sum);
+    Ok(())
+}
+
+fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.array(args.len() - 1);
+    for key in &args[1..] {
+        match run_in_key_slot(space, &[b"MGET", key])? {
+            Some(response) => reply.push_raw(skip_line(&response)),
+            None => reply.null(),
+        }
+        space.check_working_memory(reply.copied_bytes())?;
+    }
+    reply.check_size()
+}
+
+fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (all, mut is_allowed) = (MsetArgs::parse(space, args)?, true);
+    if let Some(wanted) = all.must_exist() {
+        for [key, _] in all.pairs {
+            is_allowed &= run_in_key_slot(space, &[b"EXISTS", key])?
+                .is_none_or(|response| (parse_int(&response) > 0) == wanted);
+        }
+    }
+    let mut set = [&[&b"SET"[..], b"", b""], all.ttl_options()].concat();
+    for pair in all.pairs.iter().filter(|_| is_allowed) {
+        set[1..3].copy_from_slice(pair);
+        run_in_key_slot(space, &set)?;
+    }
+    all.write_reply(is_allowed, reply);
+    Ok(())
+}
+
+/// Returns whether a key holds this type. `None` if the key does not exist, or its slot has not replied yet.
+fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<bool>, Failure> {
+    let response =
+        run_in_key_slot(space, &[b"TYPE", key])?.filter(|response| response != b"+none\r\n");
+    Ok(response.map(|response| response[1..].trim_ascii_end() == name.as_bytes()))
+}
+
+fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    check_syntax(space, args)?;
+    let (from_left, to_left) = match args[3..] {
+        [from, to, ..] => (is_arg(from, "LEFT"), is_arg(to, "LEFT")),
+        _ => (false, true),
+    };
+    if has_type(space, args[2], "list")? == Some(false) {
+        let length = run_in_key_slot(space, &[b"LLEN", args[1]])?.as_deref().map_or(0, parse_int);
+        return if length > 0 { Err(WRONG_TYPE) } else { Ok(()) };
+    }
+    let popped = run_in_key_slot(space, &[if from_left { b"LPOP" } else { b"RPOP" }, args[1]])?;
+    if let Some(element) = popped.as_deref().and_then(parse_bulk) {
+        add_moved_element(space, [if to_left { b"LPUSH" } else { b"RPUSH" }, args[2], element])?;
+        reply.bulk(element);
+    }
+    Ok(())
+}
+
+fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (from, to, member) = (args[1], args[2], args[3]);
+    if has_type(space, to, "set")? == Some(false) && has_type(space, from, "set")?.is_some() {
+        return Err(WRONG_TYPE);
+    }
+    let is_member = run_in_key_slot(space, &[b"SREM", from, member])?
+        .is_none_or(|response| parse_int(&response) > 0);
+    if is_member {
+        add_moved_element(space, [b"SADD", to, member])?;
+    }
+    reply.integer(is_member.into());
+    Ok(())
+}
+
+/// Adds an element that was removed from another key. This is not new data, so a full node accepts it.
+fn add_moved_element(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome {
+    // Send a plain command in a trial run: the gateway marks it as a move itself, based on its own cluster version.
+    if !space.rules().carries_elements() || space.trial_run_state.is_some() {
+        return run_in_key_slot(space, &[name, key, element]).map(drop);
+    }
+    if Slot::of_key(key) != space.slot {
+        return run_in_slot_of(space, key, &[ADD_ELEMENT_REQUEST, name, key, element]).map(drop);
+    }
+    let adds_data = space.adds_data;
+    let response = run_in_key_slot(space, &[name, key, element]);
+    space.adds_data = adds_data;
+    response.map(drop)
+}
+
+/// Pops from the first of several keys that exists. The keys begin at the argument `FIRST`, after their count if the command has one.
+fn pop_first_nonempty<const FIRST: usize>(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    check_syntax(space, args)?;
+    let keys: Vec<_> = args.keys().collect();
+    let mut chosen = None;
+    for &key in &keys {
+        if should_pop_from(space, args, key)? {
+            chosen = Some(key);
+            break;
+        }
+    }
+    let Some(key) = chosen else {
+        reply.null_array();
+        return Ok(());
+    };
+    let mut rest = [&args[1..FIRST], &[key], &args[FIRST + keys.len()..]].concat();
+    if let Some(count) = FIRST.checked_sub(2) {
+        rest[count] = b"1";
+    }
+    forward_to_slot(space, args, key, &rest, reply)
+}
+
+/// Returns whether the pop should use `key`. A client that was blocked skips keys of the wrong type.
+fn should_pop_from(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<bool, Failure> {
+    if !space.rules().skips_keys_of_other_types() {
+        return Ok(run_in_key_slot(space, &[b"EXISTS", key])?
+            .is_some_and(|response| parse_int(&response) > 0));
+    }
+    let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };
+    Ok(has_type(space, key, name)?
+        .is_some_and(|is_right| is_right || space.wait_attempt != WaitAttempt::Last))
+}
+
+fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let count = args.keys().count();
+    if args.id() == Id::XREADGROUP {
+        // All streams are validated first, so that an error is reported before any entry is delivered.
+        validate_group_read(space, args, |space, words| run_in_key_slot(space, words).map(drop))?;
+    }
+    let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    for (&key, &id) in streams.iter().zip(&streams[count..]) {
+        let name = uppercase_name(args);
+        let request = [&[&name[..]], options, &[key, id]].concat();
+        let response = match run_in_slot_of(space, key, &request) {
+            // After blocking, the only possible new error is a wrong type, and the reader skips such keys.
+            Err(Failure::Error(_))
+                if space.wait_attempt == WaitAttempt::Last && args.id() == Id::XREAD =>
+            {
+                None
+            }
+            response => response?,
+        };
+        bytes += response.as_ref().map_or(0, Vec::len);
+        space.check_working_memory(2 * bytes)?;
+        found.extend(response.filter(|response| !skip_line(response).is_empty()));
+    }
+    if found.is_empty() {
+        reply.null_array();
+    } else {
+        reply.nested_map(found.len());
+    }
+    for response in &found {
+        reply.push_raw(skip_line(response));
+    }
+    reply.check_size()
+}

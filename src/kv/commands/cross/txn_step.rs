@@ -1,0 +1,219 @@
+//! The transaction header of a step, and the rules for taking its locks and choosing its timestamp in one slot.
+
+use sunstar_base::Rules;
+use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
+use sunstar_txn::dating::{StepParams, StepTimes, ValidityWindow};
+use sunstar_txn::envelope::StepHeader;
+use sunstar_txn::locks::lock_queue_ticket;
+use sunstar_txn::{Answer, REPLY_TOO_LARGE, Transaction};
+
+use super::answers::{reject, write_answer};
+use super::prepared::PrepareRecord;
+use crate::calls::Outcome;
+use crate::calls::key_usage::{KeyUsage, LockRole};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::locks::conflicts::{Conflict, LockRequester};
+use crate::locks::queue::QueuePosition;
+use crate::planted::{PlantedBug, is_planted};
+
+#[derive(Clone, Copy)]
+pub(crate) struct TxnStep {
+    pub(crate) transaction: Transaction,
+    /// The lock queue ticket and the proposed timestamp. `None` before cluster version 5, and from older Rust clients.
+    pub(crate) params: Option<StepParams>,
+    /// Whether the transaction step may use all slots of its group.
+    pub(crate) group_wide: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Rejection {
+    Locked(Conflict),
+    /// The transaction saw a key as expired that has not yet expired by this group's clock.
+    ClockBehind,
+    /// The step cannot run for the whole group at once, so the transaction must prepare slot by slot.
+    NeedsPerSlotSteps,
+    /// The replies are too large for a step that covers the whole group.
+    LargeReply,
+}
+
+impl TxnStep {
+    pub(crate) fn new(
+        StepHeader { transaction, params, is_grouped }: StepHeader,
+        rules: Rules,
+    ) -> Self {
+        Self {
+            transaction,
+            params: params.filter(|_| rules.has_transaction_terms()),
+            group_wide: is_grouped,
+        }
+    }
+
+    pub(crate) fn is_for_woken_waiter(&self) -> bool {
+        self.params.is_some_and(|params| params.is_woken)
+    }
+
+    pub(crate) fn queue_position(&self, space: &Keyspace<'_>) -> QueuePosition {
+        let Transaction { since, nonce, .. } = self.transaction;
+        let ticket = self.params.map_or(lock_queue_ticket(since, nonce), |it| it.ticket);
+        QueuePosition::for_ticket(space.tables(), space.slot, ticket)
+    }
+
+    /// Returns the initial lock-tracking state for the transaction's commands. The owner of a slot range has waited for
+    /// existing locks, but does not wait for later reservations.
+    pub(crate) fn initial_key_usage(&self, prepared: &PrepareRecord) -> KeyUsage {
+        let priority = (self.is_for_woken_waiter() || prepared.last_slot.is_some())
+            .then_some(self.transaction.since);
+        let lock_requester = LockRequester { owner: Some(self.transaction.nonce), priority };
+        let whole = || {
+            prepared
+                .is_renewed
+                .then_some(KeyLock::of_all_slots(LockMode::Exclusive))
+                .into_iter()
+                .collect()
+        };
+        KeyUsage {
+            lock_requester,
+            owned_locks: prepared.locked_keys.clone().unwrap_or_else(whole),
+            ..KeyUsage::new(LockRole::Transaction)
+        }
+    }
+
+    /// Sets the record's timestamp to the proposed one, unless the clock skew is too large. Returns whether they match.
+    pub(crate) fn set_time(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
+        let Some(params) = self.params.filter(|_| !is_planted(PlantedBug::OwnDates)) else {
+            return false;
+        };
+        if params.is_within_skew(space.unix_ms())
+            || params.is_confirmed && self.transaction.home == space.slot
+        {
+            prepared.context.set_wall_clock_ms(params.timestamp);
+        }
+        prepared.context.unix_ms() == params.timestamp
+    }
+
+    /// Returns the reason to reject the commands' results, if any. Otherwise, if `locks`, adds their keys to the record.
+    pub(crate) fn validate(
+        &self,
+        space: &Keyspace<'_>,
+        prepared: &mut PrepareRecord,
+        usage: KeyUsage,
+        locks: bool,
+    ) -> Option<Rejection> {
+        match usage.conflict.get().filter(|it| it.owner != 0) {
+            Some(conflict) => Some(Rejection::Locked(conflict)),
+            None if usage.group_step.as_ref().is_some_and(|it| it.has_large_reply) => {
+                Some(Rejection::LargeReply)
+            }
+            None if self.group_wide && self.needs_per_slot_steps(space, &usage) => {
+                Some(Rejection::NeedsPerSlotSteps)
+            }
+            None if self.params.is_some()
+                && prepared.context.saw_premature_expiry(space, &usage) =>
+            {
+                Some(Rejection::ClockBehind)
+            }
+            None if locks => self.lock(space, prepared, usage).err(),
+            None => None,
+        }
+    }
+
+    /// Returns whether a per-group step was aborted, or used a slot locked by another prepare record of this
+    /// transaction. That happens when a migration puts two records into one group; neither would see the other's
+    /// writes.
+    fn needs_per_slot_steps(&self, space: &Keyspace<'_>, usage: &KeyUsage) -> bool {
+        let is_kept_elsewhere = |slot| {
+            let mut locks =
+                space.tables().locks_of(slot, LockKind::Prepared, self.transaction.nonce);
+            locks.any(|lock| lock.home_slot != space.slot)
+                && !is_planted(PlantedBug::KeepersShareGroup)
+        };
+        usage.group_step.as_ref().is_some_and(|it| it.needs_per_slot_steps)
+            || usage.keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))
+    }
+
+    /// Adds the used keys to the record's locks. Fails if another client is ahead in the queue for one of them.
+    fn lock(
+        &self,
+        space: &Keyspace<'_>,
+        prepared: &mut PrepareRecord,
+        usage: KeyUsage,
+    ) -> Result<(), Rejection> {
+        let Some(locked) = &mut prepared.locked_keys else { return Ok(()) };
+        locked.extend(usage.keys.into_inner());
+        KeyLock::normalize(locked);
+        // There were too many keys, so their locks were escalated to whole slots.
+        if self.group_wide && locked.iter().any(|key| key.covers_whole_slot()) {
+            return Err(Rejection::NeedsPerSlotSteps);
+        }
+        let (tables, position) = (space.tables(), self.queue_position(space));
+        for &key in &*locked {
+            // A lock escalated to the whole slot covers keys that have not been checked for conflicts yet.
+            let is_whole_slot =
+                key.exclusive() == KeyLock::of_slot(space.slot, LockMode::Exclusive);
+            let holder = is_whole_slot.then(|| {
+                LockRequester { priority: Some(0), ..usage.lock_requester }
+                    .blocking_lock(tables, key)
+            });
+            let waiter = (!self.is_for_woken_waiter() && !key.is_within(&usage.owned_locks))
+                .then(|| position.blocker(tables, key));
+            holder
+                .flatten()
+                .or(waiter.flatten())
+                .map_or(Ok(()), |it| Err(Rejection::Locked(it)))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn refuse(
+        &self,
+        space: &Keyspace<'_>,
+        refusal: Rejection,
+        reply: &mut Reply,
+    ) -> Outcome {
+        reply.truncate(0);
+        match refusal {
+            Rejection::Locked(it) => {
+                reject(space, &Answer::Busy(it.holder_since <= self.transaction.since), it, reply)
+            }
+            Rejection::ClockBehind => write_answer(reply, &Answer::Busy(false)),
+            Rejection::NeedsPerSlotSteps => write_answer(reply, &Answer::Foreign),
+            Rejection::LargeReply => {
+                reply.push_raw(REPLY_TOO_LARGE);
+                Ok(())
+            }
+        }
+    }
+
+    /// Writes the start of a step's `Needs` or `Receipt` answer to the coordinator. [`Self::end_answer`] must follow.
+    pub(crate) fn begin_answer(&self, answer: &Answer<'_>, reply: &mut Reply) {
+        let mut bytes = answer.to_bytes();
+        bytes[0] |= self.params.map_or(0, |_| StepTimes::PRESENT_BIT);
+        reply.push_raw(&bytes);
+    }
+
+    pub(crate) fn end_answer(
+        &self,
+        space: &Keyspace<'_>,
+        prepared: &PrepareRecord,
+        validity: ValidityWindow,
+        reply: &mut Reply,
+    ) {
+        if self.params.is_some() {
+            let times =
+                StepTimes { now: space.unix_ms(), ran_at: prepared.context.unix_ms(), validity };
+            reply.push_raw(&times.to_bytes());
+        }
+    }
+}
+
+/// Returns the time window in which the replies of the commands tracked by `usage` are valid.
+pub(crate) fn validity_window(space: &Keyspace<'_>, usage: &KeyUsage) -> ValidityWindow {
+    let has_new_keys = usage.keys.borrow().iter().any(|key| !key.is_within(&usage.owned_locks));
+    let locked_at = if has_new_keys { space.unix_ms() } else { 0 };
+    ValidityWindow {
+        locked_at,
+        expiry: usage.expiries.get().1,
+        is_dated: usage.has_read_clock.get(),
+    }
+}

@@ -1,0 +1,165 @@
+//! Key expiry commands. Expiries are stored in log time: TTLs count from the log entry's timestamp, and absolute times
+//! are converted with the clock offset in the group's log. A later correction of that offset does not change a key's
+//! TTL.
+
+use sunstar_commands::Id;
+
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, invalid_expiry, owned_error, static_error};
+use crate::calls::inline_args::Keyword;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
+
+/// The form of an expiry argument: relative or absolute, in seconds or milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ExpiryFormat {
+    InSeconds,
+    InMillis,
+    AtSeconds,
+    AtMillis,
+}
+
+impl ExpiryFormat {
+    /// Parses the option `EX`, `PX`, `EXAT` or `PXAT`.
+    pub(crate) const fn from_option(name: &[u8]) -> Option<Self> {
+        Some(match name {
+            b"EX" => Self::InSeconds,
+            b"PX" => Self::InMillis,
+            b"EXAT" => Self::AtSeconds,
+            b"PXAT" => Self::AtMillis,
+            _ => return None,
+        })
+    }
+
+    /// Returns the form of the expiry argument that this command takes.
+    pub(crate) const fn for_command(id: Id) -> Self {
+        match id {
+            Id::EXPIRE | Id::HEXPIRE | Id::SETEX => Self::InSeconds,
+            Id::PEXPIRE | Id::HPEXPIRE | Id::PSETEX => Self::InMillis,
+            Id::EXPIREAT | Id::HEXPIREAT => Self::AtSeconds,
+            _ => Self::AtMillis,
+        }
+    }
+
+    /// Converts `number` to a deadline in milliseconds of log time; `None` on overflow.
+    pub(crate) fn to_deadline(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
+        match self {
+            Self::InSeconds => number.checked_mul(1_000)?.checked_add(space.now()),
+            Self::InMillis => number.checked_add(space.now()),
+            Self::AtSeconds => Some(number.checked_mul(1_000)?.saturating_sub(space.wall_offset())),
+            Self::AtMillis => Some(number.saturating_sub(space.wall_offset())),
+        }
+    }
+}
+
+/// Parses an expiry argument into a positive deadline. `name` is the command's name, for the error message.
+pub(crate) fn parse_expiry(
+    space: &Keyspace<'_>,
+    form: ExpiryFormat,
+    text: &[u8],
+    name: &[u8],
+) -> Result<u64, Failure> {
+    let number = number::to_i64(text).ok_or(NOT_AN_INTEGER)?;
+    let deadline = form.to_deadline(number, space).filter(|_| number > 0);
+    // A time before the start of log time is clamped to 1, because 0 would mean no expiry.
+    let deadline = deadline.map(|deadline| deadline.max(1).cast_unsigned());
+    deadline.ok_or_else(|| invalid_expiry(name))
+}
+
+/// Handles `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`.
+pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let conditions = ExpireConditions::parse(&args[3..])?;
+    let number = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let (key, form) = (args[1], ExpiryFormat::for_command(args.id()));
+    let deadline = form.to_deadline(number, space).ok_or_else(|| invalid_expiry(args[0]))?;
+    if space.entry(key).is_none_or(|it| !conditions.allows(it.expiry().cast_signed(), deadline)) {
+        reply.integer(0);
+        return Ok(());
+    }
+    if deadline <= space.now() {
+        space.remove(key);
+    } else {
+        space.set_expiry(key, deadline.cast_unsigned());
+    }
+    reply.integer(1);
+    Ok(())
+}
+
+/// The conditions under which `EXPIRE` changes an expiry: `NX`, `XX`, `GT` and `LT`.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
+pub(crate) struct ExpireConditions {
+    if_no_ttl: bool,
+    if_has_ttl: bool,
+    only_later: bool,
+    only_earlier: bool,
+}
+
+impl ExpireConditions {
+    /// Parses a single `NX`, `XX`, `GT` or `LT` option.
+    pub(crate) fn from_option(word: &[u8]) -> Option<Self> {
+        Some(word).filter(|word| word.len() == 2).and_then(|word| Self::parse(&[word]).ok())
+    }
+
+    fn parse(words: &[&[u8]]) -> Result<Self, Failure> {
+        let mut conditions = Self::default();
+        for word in words {
+            match &*Keyword::new(word) {
+                b"NX" => conditions.if_no_ttl = true,
+                b"XX" => conditions.if_has_ttl = true,
+                b"GT" => conditions.only_later = true,
+                b"LT" => conditions.only_earlier = true,
+                _ => {
+                    let word = String::from_utf8_lossy(word);
+                    return Err(owned_error(format!("ERR Unsupported option {word}")));
+                }
+            }
+        }
+        let Self { if_no_ttl, if_has_ttl, only_later, only_earlier } = conditions;
+        if if_no_ttl && (if_has_ttl || only_later || only_earlier) {
+            let text = "ERR NX and XX, GT or LT options at the same time are not compatible";
+            return Err(static_error(text));
+        }
+        if only_later && only_earlier {
+            return Err(static_error("ERR GT and LT options at the same time are not compatible"));
+        }
+        Ok(conditions)
+    }
+
+    /// Returns whether the expiry `current` may be replaced by `new`. 0 means no expiry, and compares as infinite.
+    pub(crate) const fn allows(self, current: i64, new: i64) -> bool {
+        !(self.if_no_ttl && current != 0
+            || self.if_has_ttl && current == 0
+            || self.only_later && (current == 0 || new <= current)
+            || self.only_earlier && current != 0 && new >= current)
+    }
+}
+
+/// Handles `TTL`, `PTTL`, `EXPIRETIME`, `PEXPIRETIME`.
+pub(super) fn ttl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let expiry = space.look_up(args[1]).map(|entry| entry.expiry().cast_signed());
+    let is_relative = matches!(args.id(), Id::TTL | Id::PTTL);
+    reply.integer(match expiry {
+        None => -2,
+        Some(0) => -1,
+        Some(expiry) => {
+            let base_ms = if is_relative { space.now() } else { -space.wall_offset() };
+            let unit = if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) { 1 } else { 1_000 };
+            let millis = expiry.saturating_sub(base_ms).saturating_add(unit / 2);
+            if is_relative {
+                space.record_ttl_validity(millis % unit);
+            }
+            millis / unit
+        }
+    });
+    Ok(())
+}
+
+pub(super) fn persist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let expires = space.expiry(args[1]) != 0;
+    if expires {
+        space.set_expiry(args[1], 0);
+    }
+    reply.integer(i64::from(expires));
+    Ok(())
+}

@@ -1,0 +1,85 @@
+//! `SCAN` in a script. Every replica runs it, so its pages must depend only on the keys.
+//!
+//! Cursors have the same format as for clients: the slot in the low 14 bits, and the position within the slot above.
+//! Their 46 bits fit the 14 significant digits that Lua prints.
+
+use sunstar_base::decimal::Decimal;
+use sunstar_base::{SLOT_COUNT, Slot};
+
+use super::slots::ScanArgs;
+use crate::calls::failure::{Failure, static_error};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::memory::to_usize;
+use crate::calls::reply::Reply;
+use crate::calls::{Outcome, work};
+
+const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
+
+/// The cost of examining and ordering one entry, in metered instructions.
+const ENTRY_SCAN_COST: u64 = 20;
+
+pub(crate) struct ScanPage<'a> {
+    /// The keys, each with the cursor after it.
+    pub(crate) keys: Vec<(u64, &'a [u8])>,
+    /// The cursor of the next page, or 0 at the end.
+    pub(crate) next_cursor: u64,
+}
+
+impl<'a> ScanPage<'a> {
+    /// Scans `search.count` entries from `cursor`, stopping at the end of the call's slot range, if it has one.
+    pub(crate) fn read(
+        space: &'a Keyspace<'_>,
+        cursor: u64,
+        search: &ScanArgs<'_>,
+    ) -> Result<Self, Failure> {
+        let end = space.slot_range.as_ref().map_or(SLOT_COUNT, |range| range.end().number() + 1);
+        let (tables, mut left, mut keys) = (space.tables(), to_usize(search.count), Vec::new());
+        let (first, mut position) = split_cursor(cursor);
+        for slot in (first.number()..end).filter_map(Slot::new) {
+            let cursor_at =
+                |position: u32| u64::from(position) << SLOT_BITS | u64::from(slot.number());
+            if left == 0 {
+                return Ok(Self { keys, next_cursor: cursor_at(0) });
+            }
+            let (entries, has_more) =
+                tables.scan_deterministic(slot, std::mem::take(&mut position), left);
+            sunstar_meter::charge(2 + ENTRY_SCAN_COST * entries.len() as u64);
+            let stored = space.physical_database(slot);
+            let found = entries.iter().filter(|(_, entry)| {
+                entry.is_key_in(stored) && !tables.is_expired(slot, entry) && search.matches(entry)
+            });
+            keys.extend(found.map(|&(position, entry)| (cursor_at(position), entry.key())));
+            work::check_limits(0)?;
+            match entries.last() {
+                Some(&(position, _)) if has_more => {
+                    return Ok(Self { keys, next_cursor: cursor_at(position) });
+                }
+                _ => left = left.saturating_sub(entries.len()),
+            }
+        }
+        Ok(Self { keys, next_cursor: u64::from(end % SLOT_COUNT) })
+    }
+}
+
+pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, Failure> {
+    sunstar_commands::cursor::parse_strict(text).ok_or(static_error("ERR invalid cursor"))
+}
+
+/// Splits a cursor into its slot and the position within the slot. Accepts any value.
+pub(crate) fn split_cursor(cursor: u64) -> (Slot, u32) {
+    let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).ok().and_then(Slot::new);
+    let position = u32::try_from(cursor >> SLOT_BITS & u64::from(u32::MAX));
+    (slot.expect("below the count"), position.expect("32 bits are left"))
+}
+
+/// Writes the reply of `SCAN`.
+pub(crate) fn write_reply<'a>(
+    next: u64,
+    mut keys: impl ExactSizeIterator<Item = &'a [u8]>,
+    reply: &mut Reply,
+) -> Outcome {
+    reply.array(2);
+    reply.bulk(Decimal::new(next.cast_signed()).as_slice());
+    reply.array(keys.len());
+    keys.try_for_each(|key| reply.element(key))
+}

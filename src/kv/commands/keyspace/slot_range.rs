@@ -1,0 +1,55 @@
+//! The slots that a command on the whole keyspace works on: all of them, or the range that its transaction has locked.
+
+use sunstar_base::{SLOT_COUNT, Slot};
+
+use super::slots::{ScanArgs, live_keys};
+use crate::calls::failure::{Failure, static_limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Outcome, work};
+
+/// Returns the slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by
+/// pattern would miss keys.
+pub(super) fn all_slots(
+    space: &Keyspace<'_>,
+) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
+    let error = "ERR a script can use the whole keyspace only if one group has all slots";
+    let numbers = match &space.slot_range {
+        Some(range) => range.start().number()..range.end().number() + 1,
+        None => match space.check_all_slots_readable() {
+            Ok(()) => 0..SLOT_COUNT,
+            Err(Failure::Locked) => return Err(Failure::Locked),
+            Err(_) => return Err(static_limit(error)),
+        },
+    };
+    Ok(numbers.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
+}
+
+pub(super) fn is_in_range(space: &Keyspace<'_>, slot: Slot) -> bool {
+    space.slot_range.as_ref().is_none_or(|range| range.contains(&slot))
+}
+
+pub(super) fn entries_in_range(space: &Keyspace<'_>) -> u64 {
+    if space.slot_range.is_none() {
+        return space.tables().entry_count();
+    }
+    let slots = Slot::all().filter(|&slot| is_in_range(space, slot));
+    slots.map(|slot| space.tables().slot_totals(slot).1 as u64).sum()
+}
+
+pub(super) fn check_entry_limit(entries: u64) -> Outcome {
+    work::check_limits(usize::try_from(entries).unwrap_or(usize::MAX))
+}
+
+pub(super) fn write_keys(
+    space: &Keyspace<'_>,
+    slots: impl Iterator<Item = Slot>,
+    search: &ScanArgs<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let found: Vec<_> =
+        slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
+    work::check_limits(0)?;
+    reply.array(found.len());
+    found.iter().try_for_each(|entry| reply.element(entry.key()))
+}

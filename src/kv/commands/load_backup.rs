@@ -1,0 +1,93 @@
+//! The calls that restore a slot from a backup. Format: `schema/backup.md`.
+//!
+//! Both check their own arity, because before cluster version 3 they must fail exactly as unknown commands do.
+
+use sunstar_store::collection::Format;
+use sunstar_store::indexes::{DB_MAP, DatabaseMap};
+use sunstar_store::transfer::{Change, Piece, format_of};
+
+use super::scripts::registry;
+use super::transactions::once;
+use crate::calls::failure::{
+    NOT_AN_INTEGER, owned_error, static_error, unknown_command, wrong_arity,
+};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
+
+/// The largest offset between slot time and wall-clock time, in milliseconds: over 500 years, yet safe from overflow.
+const WALL_OFFSET_MS_MAX: u64 = 1 << 44;
+
+/// Handles `LOADSLOT clock-offset chunk`, which loads one chunk of a backup. Chunk 0 clears the slot first.
+pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    check_version_and_arity(space, &args, 3)?;
+    let date_ahead = number::to_i64(args[1]).filter(|ms| ms.unsigned_abs() <= WALL_OFFSET_MS_MAX);
+    let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
+    // The error text must match that of older releases exactly, because replies are part of the replicated state.
+    let formats = match space.rules() {
+        rules if !rules.loads_piece_format_4() => Some((2..=3, "2 and 3")),
+        rules if !rules.loads_piece_format_5() => Some((2..=4, "2 to 4")),
+        rules if !rules.loads_piece_format_6() => Some((2..=5, "2 to 5")),
+        _ => None,
+    };
+    if let Some((format, (range, formats))) = format_of(args[2]).zip(formats)
+        && !range.contains(&format)
+    {
+        let text = format!("it has format {format}; this version reads formats {formats}");
+        return Err(owned_error(format!("ERR bad piece: {text}")));
+    }
+    let chunk =
+        Piece::parse(args[2]).map_err(|error| owned_error(format!("ERR bad piece: {error}")))?;
+    let slot = space.slot;
+    if chunk.header.slot != slot || !chunk.changes().all(is_loadable) {
+        return Err(static_error(
+            "ERR bad piece: it must hold only keys and ONCE records of this slot",
+        ));
+    }
+    let tables = space.tables_mut();
+    if chunk.header.sequence == 0 {
+        tables.clear(slot);
+        tables.set_clock_offset(slot, tables.context().wall_offset_ms - date_ahead);
+    }
+    for change in chunk.changes() {
+        if let Change::Put { name, meta, format: form, value } = change {
+            tables.raw_cursor(slot, name).load_encoded(form, value, meta);
+        }
+    }
+    reply_slot_summary(space, reply);
+    Ok(())
+}
+
+/// Handles `SLOTHASH`: replies with the slot's content hash, key count and time.
+pub(super) fn slot_hash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    check_version_and_arity(space, &args, 1)?;
+    reply_slot_summary(space, reply);
+    Ok(())
+}
+
+fn check_version_and_arity(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Outcome {
+    if !space.rules().loads_slots() {
+        return Err(unknown_command(args));
+    }
+    if args.len() == arity { Ok(()) } else { Err(wrong_arity(args[0])) }
+}
+
+/// Validates a key or internal record from a backup. Commands assume that internal records are well-formed.
+fn is_loadable(change: Change<'_>) -> bool {
+    let Change::Put { name, format, value, .. } = change else { return false };
+    if name == DB_MAP {
+        format == Format::String && DatabaseMap::decode(value).is_some()
+    } else if name.is_record && !registry::is_registry_record(name.key, format) {
+        format == Format::String && !name.is_transient() && once::is_valid_record(value)
+    } else {
+        format.only_adds(value)
+    }
+}
+
+fn reply_slot_summary(space: &Keyspace<'_>, reply: &mut Reply) {
+    let (sums, entries) = space.tables().slot_totals(space.slot);
+    reply.array(3);
+    reply.integer(sums.content_hash.cast_signed());
+    reply.integer((entries as u64 - u64::from(sums.record_count)).cast_signed());
+    reply.integer(space.now());
+}

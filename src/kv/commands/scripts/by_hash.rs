@@ -1,0 +1,58 @@
+//! `SOURCES list call…`: resolves the script sources that a call refers to by hash, and caches those that it includes.
+
+use std::rc::Rc;
+
+use sunstar_base::sources::{self, Name};
+
+use crate::calls::failure::{Failure, MALFORMED, static_error};
+use crate::calls::keyspace::Keyspace;
+use crate::state::sources::script_sha1;
+
+/// The error for a missing source in a staged call, which [`has_missing_source`] could not check first.
+const SOURCE_MISSING: Failure =
+    static_error("NOSCRIPT the group does not have the source: send it with the call");
+
+/// Returns whether the call refers to a script source that is neither included nor cached.
+#[inline]
+pub(crate) fn has_missing_source(space: &Keyspace<'_>, call: &[u8]) -> bool {
+    sources::split(call).is_some_and(|(list, _)| {
+        space.rules().keeps_scripts()
+            && sources::read(list)
+                .any(|(name, it)| it.is_empty() && find_source(space, name).is_none())
+    })
+}
+
+/// Gives `space` the script sources that `list` names, and stores the new ones.
+pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
+    let mut new = Vec::new();
+    for (name, included) in sources::read(list) {
+        sunstar_meter::charge_bytes(20, included.len());
+        let source = match find_source(space, name) {
+            Some(cached) if included.is_empty() || *cached == *included => cached,
+            None if included.is_empty() => return Err(SOURCE_MISSING),
+            _ if script_sha1(included) != *name => return Err(MALFORMED),
+            _ => {
+                new.push(*name);
+                included.into()
+            }
+        };
+        space.script_sources.insert(*name, source);
+    }
+    // New sources are cached last, because they may evict sources that this call refers to.
+    for name in new {
+        let source = space.script_sources[&name].clone();
+        if space.is_in_log_entry() {
+            space.state_mut().script_sources.insert(name, source);
+        } else {
+            space.state().read_script_sources.borrow_mut().insert(name, source);
+        }
+    }
+    Ok(())
+}
+
+fn find_source(space: &Keyspace<'_>, name: &Name) -> Option<Rc<[u8]>> {
+    let state = space.state();
+    let from_read_cache =
+        || state.read_script_sources.borrow().get(name).filter(|_| !space.is_in_log_entry());
+    state.script_sources.get(name).or_else(from_read_cache)
+}

@@ -1,0 +1,96 @@
+//! The commands that delete stream entries by ID: `XDEL`, `XDELEX` and `XACKDEL`.
+
+use sunstar_commands::Id;
+use sunstar_rdb::StreamId;
+use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{Collection, StreamHeader};
+
+use super::ids;
+use super::lookup::emit_event;
+use super::options::{DeletePolicy, take_value};
+use super::references::GroupReferences;
+use crate::calls::arguments::at_least;
+use crate::calls::failure::{Failure, SYNTAX, static_error};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, work};
+
+/// The per-ID reply codes of `XDELEX` and `XACKDEL`.
+const REPLY_NOT_FOUND: i64 = -1;
+const REPLY_DELETED: i64 = 1;
+const REPLY_STILL_REFERENCED: i64 = 2;
+
+pub(super) fn xdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let counts = space.rules().counts_removed_entries();
+    space.modify(args[1], Stream, |stream| {
+        let mut ids = ids::parse_all(if stream.is_empty() { &[] } else { &args[2..] })?;
+        ids.retain(|&id| stream.remove_entry(id));
+        record_deletions(stream, &ids, counts);
+        reply.count(ids.len());
+        Ok(())
+    })?
+}
+
+/// Handles `XDELEX` and `XACKDEL`. For `XACKDEL`, only IDs that are pending in the group count as found.
+pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (key, name) = (args[1], (args.id() == Id::XACKDEL).then(|| args[2]));
+    let (options, mut deleted) = (&args[2 + usize::from(name.is_some())..], Vec::new());
+    space.modify(key, Stream, |stream| -> Outcome {
+        let ((policy, texts), named_group) =
+            (read_options(options)?, name.and_then(|it| stream.group(it)));
+        reply.array(texts.len());
+        if stream.is_empty() || name.is_some() && named_group.is_none() {
+            (0..texts.len()).for_each(|_| reply.integer(REPLY_NOT_FOUND));
+            return Ok(());
+        }
+        let references = GroupReferences::for_policy(stream, policy);
+        for id in ids::parse_all(texts)? {
+            work::check_limits(0)?;
+            reply.integer(
+                if named_group.is_some_and(|group| group.acknowledge(stream, &[id]) == 0) {
+                    REPLY_NOT_FOUND
+                } else if references.is_protected(stream, id) {
+                    REPLY_STILL_REFERENCED
+                } else {
+                    references.remove_pending(stream, &[id])?;
+                    let existed = stream.remove_entry(id);
+                    deleted.extend(existed.then_some(id));
+                    if existed || named_group.is_some() { REPLY_DELETED } else { REPLY_NOT_FOUND }
+                },
+            );
+        }
+        record_deletions(stream, &deleted, true);
+        Ok(())
+    })??;
+    if !deleted.is_empty() {
+        emit_event(space, key, "xdel");
+    }
+    Ok(())
+}
+
+fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(DeletePolicy, &'a [&'a [u8]]), Failure> {
+    const WRONG_ID_COUNT: Failure =
+        static_error("ERR The `numids` parameter must match the number of arguments");
+    let (mut policy, mut ids) = (None, None);
+    while let Some(word) = rest.split_off_first() {
+        if let Some(count) = take_value(word, "IDS", &mut rest) {
+            let count = at_least(1, count, "ERR Number of IDs must be a positive integer")?;
+            ids = Some(rest.split_off(..count).ok_or(WRONG_ID_COUNT)?);
+        } else {
+            policy = Some(DeletePolicy::parse(word).filter(|_| policy.is_none()).ok_or(SYNTAX)?);
+        }
+    }
+    Ok((policy.unwrap_or_default(), ids.ok_or(static_error("ERR IDS option is required"))?))
+}
+
+/// Updates the stream's header for deleted entries. `counts`: whether this cluster version tracks how many were removed.
+fn record_deletions(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool) {
+    let Some(&highest) = ids.iter().max() else { return };
+    let StreamHeader { last_id, max_deleted_id, removed } = stream.header();
+    let removed = removed.saturating_add(if counts { ids.len() as u64 } else { 0 });
+    stream.set_header(StreamHeader {
+        last_id,
+        max_deleted_id: max_deleted_id.max(highest),
+        removed,
+    });
+}

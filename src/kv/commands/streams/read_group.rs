@@ -1,0 +1,302 @@
+//! The `XREADGROUP` command.
+//!
+//! The entries of all streams are selected and written before any is marked as delivered. A blocked command runs inside
+//! another client's call, which is not rolled back if this reply turns out too long.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::signal::Signal;
+use sunstar_rdb::StreamId;
+use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{Collection, EntryFields, Group, PendingUpdate};
+
+use super::consumer::{GroupConsumer, redelivery_update};
+use super::lookup::{check_name, no_group_error};
+use super::query::ReadQuery;
+use super::{ids, replies};
+use crate::calls::failure::{Failure, owned_error, static_error};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::wait::{WaitAttempt, WaitCondition};
+use crate::calls::{Args, Outcome, work};
+
+const ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
+
+struct GroupReader<'a> {
+    query: ReadQuery<'a>,
+    group: &'a [u8],
+    consumer: &'a [u8],
+    unix_ms: u64,
+    /// The reply size that all streams share if there is no `COUNT`. The query may impose a smaller limit.
+    reply_budget: usize,
+}
+
+/// The entries that one `XREADGROUP` reads from one stream.
+struct StreamRead<'a> {
+    key: &'a [u8],
+    group: Group,
+    /// The ID after which the consumer's own pending entries are read; `None` for `>`.
+    after_id: Option<StreamId>,
+    /// The IDs of pending entries that are delivered again, and of new entries.
+    redelivered_ids: Vec<StreamId>,
+    new: Vec<StreamId>,
+    /// The encoded entries selected so far, and their count. A read of pending entries includes deleted ones.
+    entries: Reply,
+    entry_count: usize,
+    /// The milliseconds until the next pending entry has been idle long enough to be claimed.
+    idle_in_ms: Option<u64>,
+}
+
+pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let reader = GroupReader::from_args(space, args)?;
+    let sources = reader.query.keys.iter().zip(reader.query.ids);
+    let mut shares = sources
+        .map(|(key, id)| reader.begin_delivery(space, key, id))
+        .collect::<Result<Vec<_>, _>>()?;
+    let (mut found, mut streams) = (space.inner_reply(Vec::new()), 0);
+    let (mut unmarked, mut keys) = (0, BTreeSet::new());
+    for at in 0..shares.len() {
+        if shares.len() > 1 && !keys.insert(shares[at].key) {
+            if space.rules().bounds_repeated_arguments() {
+                work::check_limits(0)?;
+            }
+            // If a stream is listed twice, the second read must see the effects of the first.
+            shares[unmarked..at]
+                .iter()
+                .try_for_each(|share| reader.record_delivery(space, share))?;
+            (unmarked, shares[at].group) = (at, reader.find_group(space, shares[at].key)?);
+        }
+        streams += usize::from(reader.select_entries(space, &mut shares[at], &mut found)?);
+    }
+    if streams == 0 {
+        reply.null_array();
+    } else {
+        reply.nested_map(streams);
+        reply.push_raw(&found.bytes_from(0));
+        reply.check_size()?;
+    }
+    // Every new entry makes all blocked readers retry, so a retry that finds nothing skips the update.
+    if streams > 0 || !matches!(space.wait_attempt, WaitAttempt::Retry | WaitAttempt::Last) {
+        shares[unmarked..].iter().try_for_each(|share| reader.record_delivery(space, share))?;
+    }
+    match (streams, reader.query.deadline, space.wait_attempt) {
+        (0, Some(deadline), WaitAttempt::First | WaitAttempt::Retry) => {
+            space.unblocks_in_ms = shares.iter().filter_map(|share| share.idle_in_ms).min();
+            let wait =
+                WaitCondition::new(space.scope.database, Stream, reader.query.keys, deadline);
+            Err(Failure::WouldBlock(Box::new(wait)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Validates an `XREADGROUP` before its streams are read one by one. `run_in_slot` runs a command in its key's slot.
+pub(crate) fn validate_group_read(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    run_in_slot: fn(&mut Keyspace<'_>, &[&[u8]]) -> Outcome,
+) -> Outcome {
+    let reader = GroupReader::from_args(space, args)?;
+    for (key, id) in reader.query.keys.iter().zip(reader.query.ids) {
+        match run_in_slot(space, &[b"XPENDING", key, reader.group, b"-", b"+", b"0"]) {
+            Err(it) if Signal::read(it.message().as_bytes()) == Some(Signal::NoConsumerGroup) => {
+                return Err(no_group_error([key, reader.group], ERROR_SUFFIX));
+            }
+            outcome => outcome?,
+        }
+        history_after(id)?;
+    }
+    Ok(())
+}
+
+impl<'a> GroupReader<'a> {
+    fn from_args(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+        let query = ReadQuery::parse(space, args)?;
+        let [group, consumer] = query
+            .group_and_consumer
+            .ok_or(static_error("ERR Missing GROUP option for XREADGROUP"))?;
+        check_name(consumer)?;
+        Ok(Self {
+            query,
+            group,
+            consumer,
+            unix_ms: space.unix_ms(),
+            reply_budget: space.affordable_reply_bytes(),
+        })
+    }
+
+    fn begin_delivery(
+        &self,
+        space: &Keyspace<'_>,
+        key: &'a [u8],
+        id: &[u8],
+    ) -> Result<StreamRead<'a>, Failure> {
+        let (group, after_id) = (self.find_group(space, key)?, history_after(id)?);
+        let (redelivered_ids, new, entries) = (Vec::new(), Vec::new(), Reply::default());
+        Ok(StreamRead {
+            key,
+            group,
+            after_id,
+            redelivered_ids,
+            new,
+            entries,
+            entry_count: 0,
+            idle_in_ms: None,
+        })
+    }
+
+    fn find_group(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Group, Failure> {
+        let group = space.look_up_collection(key, Stream)?.group(self.group);
+        group.ok_or_else(|| no_group_error([key, self.group], ERROR_SUFFIX))
+    }
+
+    /// Selects the entries to read from one stream. Returns whether it appended the key and its entries to `found`.
+    fn select_entries(
+        &self,
+        space: &mut Keyspace<'_>,
+        share: &mut StreamRead<'_>,
+        found: &mut Reply,
+    ) -> Result<bool, Failure> {
+        if self.query.claim_idle_ms.is_some() && !share.group.is_sorted_by_time() {
+            space.modify(share.key, Stream, |stream| {
+                share.group.sort_by_time(stream);
+                stream.put_group(self.group, &share.group);
+            })?;
+        }
+        let stream = space.collection(share.key, Stream)?;
+        share.entries = space.inner_reply(Vec::new());
+        if let Some(after) = share.after_id {
+            self.select_history(&stream, after, share)?;
+        } else {
+            self.select_idle(&stream, share)?;
+            self.select_new(&stream, share)?;
+        }
+        let is_shown = share.entry_count > 0 || share.after_id.is_some();
+        if is_shown {
+            found.bulk(share.key);
+            found.array(share.entry_count);
+            found.push_raw(&std::mem::take(&mut share.entries).bytes_from(0));
+        }
+        found.check_size().map(|()| is_shown)
+    }
+
+    fn select_history(
+        &self,
+        stream: &Collection<'_>,
+        after: StreamId,
+        share: &mut StreamRead<'_>,
+    ) -> Outcome {
+        let Some((consumer, first)) = share.group.consumer(stream, self.consumer).zip(after.next())
+        else {
+            return Ok(());
+        };
+        let mut entries = stream.entry_finder();
+        let mut owned = share.group.pending_ids(stream, consumer.id, first);
+        while self.has_capacity(share)
+            && let Some(id) = owned.next()
+        {
+            let fields = entries.fields(id);
+            share.write((id, fields), None)?;
+            share.redelivered_ids.extend(fields.map(|_| id));
+        }
+        Ok(())
+    }
+
+    fn select_idle(&self, stream: &Collection<'_>, share: &mut StreamRead<'_>) -> Outcome {
+        let Some(idle_min) = self.query.claim_idle_ms else { return Ok(()) };
+        let mut entries = stream.entry_finder();
+        let mut oldest = share.group.pending_by_age(stream);
+        while self.has_capacity(share)
+            && let Some((id, time_ms)) = oldest.next()
+        {
+            work::check_limits(0)?;
+            let idle_ms = self.unix_ms.saturating_sub(time_ms);
+            if idle_ms < idle_min {
+                share.idle_in_ms = Some(idle_min - idle_ms);
+                break;
+            }
+            if let Some(fields) = entries.fields(id) {
+                let count = share.group.delivery(stream, id).map_or(0, |it| it.count);
+                share.write((id, Some(fields)), Some([idle_ms, count]))?;
+                share.redelivered_ids.push(id);
+            }
+        }
+        Ok(())
+    }
+
+    fn select_new(&self, stream: &Collection<'_>, share: &mut StreamRead<'_>) -> Outcome {
+        let mut newer = stream.entries_in(stream.ranks_after_id(share.group.last_id), false);
+        while self.has_capacity(share)
+            && let Some(entry) = newer.next()
+        {
+            share
+                .write((entry.id, Some(entry.fields)), self.query.claim_idle_ms.map(|_| [0, 0]))?;
+            share.new.push(entry.id);
+        }
+        Ok(())
+    }
+
+    /// Returns whether another entry fits the reply. Free memory matters only through `reply_budget`, because a
+    /// cross-group transaction runs the command twice and needs the same result.
+    fn has_capacity(&self, share: &StreamRead<'_>) -> bool {
+        share.entry_count < self.query.limit
+            && share.entries.len() < self.query.bytes_max(self.reply_budget)
+    }
+
+    fn record_delivery(&self, space: &mut Keyspace<'_>, share: &StreamRead<'_>) -> Outcome {
+        GroupConsumer::update(
+            space,
+            [share.key, self.group, self.consumer],
+            share.group,
+            |member, stream| {
+                let delivery = member.first_delivery();
+                member.group.update(stream, &share.redelivered_ids, &mut |_, _, old| {
+                    old.map_or(PendingUpdate::Keep, |old| redelivery_update(old, delivery))
+                });
+                if !share.new.is_empty() {
+                    if self.query.no_ack {
+                        stream.mark_entries_skipped(member.group.last_id);
+                    }
+                    let counters = stream.lag_counters();
+                    share.new.iter().for_each(|&id| counters.advance_group(&mut member.group, id));
+                }
+                let pending = if self.query.no_ack { &[][..] } else { &share.new };
+                member.group.update(stream, pending, &mut |_, _, _| PendingUpdate::Set(delivery));
+                if share.after_id.is_none() && share.redelivered_ids.len() + pending.len() > 0 {
+                    member.mark_active();
+                }
+            },
+        )
+    }
+}
+
+impl StreamRead<'_> {
+    /// Writes an entry. With `CLAIM`, `past` holds its idle time and delivery count, which are written too.
+    fn write(
+        &mut self,
+        (id, fields): (StreamId, Option<EntryFields<'_>>),
+        past: Option<[u64; 2]>,
+    ) -> Outcome {
+        let reply = &mut self.entries;
+        self.entry_count += 1;
+        reply.array(if past.is_some() { 4 } else { 2 });
+        replies::write_id(id, reply);
+        replies::write_fields(fields, reply)?;
+        past.into_iter().flatten().for_each(|number| replies::write_number(number, reply));
+        Ok(())
+    }
+}
+
+fn history_after(id: &[u8]) -> Result<Option<StreamId>, Failure> {
+    match id {
+        b">" => Ok(None),
+        b"$" | b"+" => Err(owned_error(format!(
+            "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
+             by specifying a proper ID, or use the > ID to get new messages. The {0} ID would just return an empty \
+             result set.",
+            char::from(id[0])
+        ))),
+        // Redis treats the maximum ID like `>`.
+        _ => ids::parse(id, 0).map(|id| (id != StreamId::MAX).then_some(id)),
+    }
+}

@@ -1,0 +1,132 @@
+//! Measures the allocations of every command when it, or its arguments, are repeated on large values with little memory.
+//!
+//! - Peak memory stays far below one copy of the value per repeat, whether the command succeeds or exceeds a limit.
+//! - Afterwards all memory that the state machines do not account for is freed.
+
+use fastrand::Rng;
+use sunstar_base::ClusterVersion;
+use sunstar_generator::{Fixture, GeneratedCommand, KEYS_MAX};
+
+use super::gateway::{CommandForm, Request, Route};
+use super::groups::{self, ResourceLimit, Setup, TestGroups};
+use super::trial_runs::run_at_gateway;
+use super::{PrintOnPanic, SAMPLE_ATTEMPTS_MAX, for_each_command};
+
+const REPEAT_COUNT: usize = 400;
+
+/// Limits with little memory, but enough work to copy the value for each repeat.
+const TIGHT_MEMORY: ResourceLimit =
+    ResourceLimit::MemoryAndWork { bytes: 256 << 10, work: 5_000_000 };
+
+/// The allowed peak memory. Replies up to 2 MiB are not counted, and a transaction makes a few copies of them.
+const PEAK_BYTES_MAX: u64 = 16 << 20;
+const _: () = assert!(3 * PEAK_BYTES_MAX < 2 * (REPEAT_COUNT * Fixture::LARGE_BYTES) as u64);
+
+/// The unaccounted bytes that may remain after a call: reusable buffers and the Lua interpreter.
+const RETAINED_BYTES_MAX: i64 = 512 << 10;
+
+/// The number of random argument lists per command. An option such as `NX` may make the repeats do nothing.
+const SAMPLES_PER_COMMAND: usize = 4;
+
+#[derive(Clone, Copy, Debug)]
+enum CallPath {
+    Routed(Route),
+    AtGateway,
+}
+
+const PATHS: [CallPath; 3] = [
+    CallPath::Routed(Route::Direct),
+    CallPath::Routed(Route::CrossGroup(KEYS_MAX)),
+    CallPath::AtGateway,
+];
+
+#[test]
+fn repeated_arguments_use_bounded_memory() {
+    for_each_command(CommandForm::Plain, repeat_arguments, |row| {
+        !row.keys.is_empty() && (row.synopsis.contains("...") || row.name.contains("rand"))
+    });
+}
+
+#[test]
+fn repeated_commands_in_multi_use_bounded_memory() {
+    for_each_command(CommandForm::Multi, repeat_command, |row| !row.keys.is_empty());
+}
+
+#[test]
+fn repeated_commands_in_a_script_use_bounded_memory() {
+    for_each_command(CommandForm::Script, repeat_command, |row| !row.keys.is_empty());
+}
+
+fn repeat_arguments(template: &Request, random: &mut Rng) {
+    for draw in 0..SAMPLES_PER_COMMAND {
+        let request = valid_request(template, REPEAT_COUNT, random);
+        // Also test cluster version 5, which executes every repeated argument and whose logs must remain replayable.
+        check_memory_use(&request, ClusterVersion::FIFTH, PATHS[0]);
+        if let Some(&path) = PATHS.get(draw) {
+            check_memory_use(&request, ClusterVersion::NEWEST, path);
+        }
+    }
+}
+
+fn repeat_command(template: &Request, random: &mut Rng) {
+    let mut request = valid_request(template, 2, random);
+    request.repeat_count = REPEAT_COUNT;
+    check_memory_use(&request, ClusterVersion::NEWEST, PATHS[random.usize(..PATHS.len())]);
+}
+
+/// Generates a request like `template` that succeeds with few repeats, if one exists: numeric commands reject large values.
+fn valid_request(template: &Request, repeats: usize, random: &mut Rng) -> Request {
+    let draw = |seed, repeats, form| {
+        let (row, mut random) = (template.sample.command, Rng::with_seed(seed));
+        let sample =
+            GeneratedCommand::generate_repeating(row, &groups::key_names(), repeats, &mut random);
+        Request::new(sample, form, &mut random)
+    };
+    let is_valid = |&seed: &u64| {
+        let request = draw(seed, 2, template.form);
+        let mut groups = populated_groups(&request, ClusterVersion::NEWEST, PATHS[0]);
+        request.send(&mut groups, Route::Direct).is_some_and(|reply| !request.is_error(&reply))
+    };
+    let seed =
+        std::iter::repeat_with(|| random.u64(..)).take(SAMPLE_ATTEMPTS_MAX / 8).find(is_valid);
+    draw(seed.unwrap_or_default(), repeats, template.form)
+}
+
+fn populated_groups(request: &Request, version: ClusterVersion, path: CallPath) -> TestGroups {
+    let is_direct = matches!(path, CallPath::Routed(Route::Direct));
+    let mut groups = TestGroups::new(version, !is_direct, false);
+    for key in 0..request.key_count() {
+        groups.set_up_key(key, Setup::Populated, request.sample.fixture, false);
+    }
+    groups.advance_clock();
+    groups
+}
+
+fn check_memory_use(request: &Request, version: ClusterVersion, path: CallPath) {
+    let words = &request.sample.words;
+    let _named =
+        PrintOnPanic((version, path, &words[..words.len().min(12)], request.sample.fixture));
+    let mut groups = populated_groups(request, version, path);
+    let before = groups.memory_bytes().cast_signed();
+    groups.resource_limit = Some(TIGHT_MEMORY);
+    let heap = allocation_counter::measure(|| {
+        match path {
+            CallPath::Routed(route) => _ = request.send(&mut groups, route),
+            CallPath::AtGateway => {
+                let call = request.encode_call(&groups, 0);
+                run_at_gateway(&mut groups, call);
+            }
+        }
+        groups.free_garbage();
+    });
+    assert!(heap.bytes_max < PEAK_BYTES_MAX, "its peak is {} bytes", heap.bytes_max);
+    assert!(!groups.has_read_buffers(), "it has left a scratch copy");
+    let grown = groups.memory_bytes().cast_signed() - before;
+    // A session's cached reply is in a buffer that grows by doubling, so allow twice the accounted growth.
+    let uncounted = heap.bytes_current - grown - grown.max(0);
+    assert!(
+        uncounted < RETAINED_BYTES_MAX,
+        "it keeps {uncounted} bytes more than the states count"
+    );
+    groups.check_quiescent();
+}

@@ -1,0 +1,281 @@
+//! The gateway's handle to a trial run of a cross-group call, and the loop that retries the run on conflicts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::rc::Rc;
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::limits::LONG_KEY_MAX;
+use sunstar_base::signal::transaction_discarded;
+use sunstar_base::{Micros, Rules, Slot, sources};
+use sunstar_meter as meter;
+use sunstar_meter::{Progress, Task};
+use sunstar_txn::envelope::Envelope;
+use sunstar_txn::rehearsal::{CommitPlan, Cue, SlotPayloads};
+
+use super::config::TrialRunConfig;
+use super::dispatch::{TrialRunState, dispatch};
+use super::key_scan::KeyScanState;
+use super::link::{GatewayLink, ResumeContext};
+use super::participants::{Participants, Queries};
+use super::pushed_keys::PushedKeys;
+use super::run::{Trial, empty_state, keyspace_on};
+use crate::api::limits::Limits;
+use crate::calls::failure::{Failure, MALFORMED, static_limit};
+use crate::calls::named_keys::visit_keys;
+use crate::calls::{atomicity, work};
+use crate::commands::cross::primary::run_call;
+use crate::planted::{PlantedBug, is_planted};
+
+/// The number of lock-free attempts of a read-only call before it locks its keys.
+const LOCK_FREE_ATTEMPTS: u32 = 2;
+
+/// The number of attempts after which a trial run locks all slots, and so must succeed. Each attempt keeps earlier locks.
+const ATTEMPTS_MAX: u32 = 16;
+
+/// The cap on the script running time counted per round trip. Any excess is spent waiting for a lock or a group.
+const ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
+
+const TOO_MANY_CONFLICTS: Failure =
+    static_limit("TRYAGAIN its keys have changed each time that it ran. Nothing was executed");
+
+/// A trial run: a cross-group call that the gateway executes on copies of its keys, before committing its writes.
+pub struct TrialRun {
+    /// The suspended coroutine. `None` before the first `resume`, and after the run has ended.
+    task: Option<Task<()>>,
+    input: Option<(Vec<u8>, TrialRunConfig)>,
+    link: GatewayLink,
+    is_abandoned: bool,
+}
+
+/// The input to each attempt of a trial run: the call's arguments, script sources and known keys.
+struct RunInput<'a> {
+    args: Vec<&'a [u8]>,
+    script_sources: BTreeMap<sources::Name, Rc<[u8]>>,
+    /// The keys that the call names, and those that the last run has used.
+    keys: Vec<Vec<u8>>,
+}
+
+impl TrialRun {
+    /// Creates a trial run without starting it. `call` may begin with `SOURCES`.
+    pub fn new(call: Vec<u8>, config: TrialRunConfig) -> Self {
+        let input = Some((call, config));
+        Self { task: None, input, link: GatewayLink::default(), is_abandoned: false }
+    }
+
+    /// Resumes the run with the responses to its last request, until it makes another request or its time slice ends.
+    pub fn resume(&mut self, responses: SlotPayloads, context: ResumeContext) -> Cue {
+        let mut mailbox = self.link.0.borrow_mut();
+        let round = context.now.since(mailbox.context.now).min(ROUND_TRIP_TIME_MAX);
+        mailbox.script_time = mailbox.script_time.map(|time| Micros(time.0 + round.0));
+        (mailbox.responses, mailbox.context) = (responses, context);
+        mailbox.memory_max = mailbox.memory_bytes.saturating_add(context.free_bytes);
+        drop(mailbox);
+        meter::begin_slice(Limits::STANDARD.slice_work);
+        let (link, start) = (self.link.clone(), self.input.take());
+        let progress = match (self.task.take(), start) {
+            (Some(task), _) => task.resume(),
+            (_, Some((call, config))) => Task::start(move || retry_loop(&call, &config, &link)),
+            _ => Progress::Done(()),
+        };
+        // Reset the thread's work meter, so that the gateway's other work does not inherit the trial run's limit.
+        meter::begin_call(u64::MAX);
+        let Progress::Suspended(task) = progress else { return Cue::Done };
+        self.task = Some(task);
+        self.link.0.borrow_mut().request.take().unwrap_or(Cue::Pause)
+    }
+
+    /// Returns the running time of the current script; `None` if no script is running.
+    pub fn script_time(&self) -> Option<Micros> {
+        self.link.0.borrow().script_time
+    }
+
+    /// Returns whether this run combines the calls of several clients.
+    pub fn has_multiple_clients(&self) -> bool {
+        self.link.0.borrow().has_multiple_clients
+    }
+
+    /// Aborts the run with `error` as its reply. The caller must not resume it again, so nothing is committed.
+    pub fn abandon(&mut self, error: &str) {
+        let mut mailbox = self.link.0.borrow_mut();
+        let error =
+            if mailbox.is_transaction { transaction_discarded(error) } else { error.to_owned() };
+        (mailbox.reply, mailbox.script_activity) = (Some(Err(error)), Vec::new());
+        self.is_abandoned = true;
+    }
+
+    /// Returns whether [`Self::abandon`] was called.
+    pub const fn is_abandoned(&self) -> bool {
+        self.is_abandoned
+    }
+
+    /// Returns whether the last attempt exceeded a limit.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.link.0.borrow().reply, Some(Err(_)))
+    }
+
+    /// Returns the run's approximate memory use in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.link.0.borrow().memory_bytes
+    }
+
+    /// Ends the run. The first call returns the bodies of the `ASK` requests that free its scratch copies.
+    pub fn release(&mut self, has_committed: bool) -> SlotPayloads {
+        let mut leases = self.link.leases();
+        if has_committed {
+            leases.end_commit_plan_leases();
+        }
+        leases.release()
+    }
+
+    /// Returns the final reply, once the run is done or committed; an error means that it had no effect. Appends the
+    /// scripts' activity records to `activity`.
+    pub fn into_reply(self, activity: &mut Vec<u8>) -> Option<Result<Vec<u8>, String>> {
+        let mut mailbox = self.link.0.borrow_mut();
+        activity.append(&mut mailbox.script_activity);
+        mailbox.reply.take()
+    }
+}
+
+impl Drop for TrialRun {
+    fn drop(&mut self) {
+        self.link.0.borrow_mut().is_cancelled = true;
+        self.task = None;
+        meter::begin_call(u64::MAX);
+    }
+}
+
+impl fmt::Debug for TrialRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rehearsal").field("memory", &self.memory_bytes()).finish_non_exhaustive()
+    }
+}
+
+/// Retries a call until an attempt passes validation, or until it is cancelled.
+fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
+    let (list, call) = sources::split(call).unwrap_or((&[], call));
+    let script_sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
+    let mut script =
+        RunInput { args: arguments_of(call).unwrap_or_default(), script_sources, keys: Vec::new() };
+    link.0.borrow_mut().has_multiple_clients =
+        matches!(Envelope::read(&script.args), Some(Envelope::SharedCalls(_)));
+    visit_keys(&script.args, &mut |key| {
+        script.keys.extend((key.len() <= LONG_KEY_MAX).then(|| key.to_vec()));
+    });
+    for number in 0..=ATTEMPTS_MAX {
+        if number == ATTEMPTS_MAX && config.slot_ranges.is_none() {
+            _ = link.await_gateway(Cue::Ranges);
+        }
+        if link.0.borrow().is_cancelled || release_scratch_copies(link).is_err() {
+            return;
+        }
+        let run = Trial::new(Participants::new(link.clone(), config.clone(), number));
+        let (state, reply) = script.run(run);
+        if config.slot_ranges.is_none() {
+            script.keys.extend(state.run.used_keys().cloned());
+        }
+        if validate_and_commit(state, reply, number) {
+            return;
+        }
+    }
+    link.0.borrow_mut().reply = Some(Err(TOO_MANY_CONFLICTS.message().to_owned()));
+}
+
+/// Frees the scratch copies of the previous attempt. Each round trip can carry only one request per slot.
+fn release_scratch_copies(link: &GatewayLink) -> Result<(), Failure> {
+    link.leases().end_commit_plan_leases();
+    let mut left = link.leases().release();
+    while !left.is_empty() {
+        let mut slots = BTreeSet::new();
+        link.await_gateway(Cue::Ask(
+            left.extract_if(.., |(slot, _)| slots.insert(*slot)).collect(),
+        ))?;
+    }
+    Ok(())
+}
+
+/// Validates an attempt's keys and commits its writes. Returns false if another attempt is needed.
+fn validate_and_commit(
+    TrialRunState { mut run, mut commit_calls, .. }: TrialRunState,
+    reply: Result<Vec<u8>, Failure>,
+    number: u32,
+) -> bool {
+    let (link, is_stale) = (run.groups.link.clone(), run.groups.is_stale);
+    if reply.is_err() && !is_stale {
+        // A limit error is validated like any reply: it is reported only if the values that caused it were current.
+        run.groups.discard_writes();
+        commit_calls.clear();
+    }
+    if is_stale {
+        run.mark_large_keys_used();
+    } else if reply.is_ok() {
+        run.fill_cache();
+    }
+    link.0.borrow_mut().reply =
+        (!is_stale).then(|| reply.map_err(|failure| failure.message().to_owned()));
+    meter::begin_call(u64::MAX);
+    let only_reads = run.groups.written_slots.is_empty() && commit_calls.is_empty();
+    if only_reads && number < LOCK_FREE_ATTEMPTS && !link.context().has_locks {
+        return !is_stale
+            && (is_planted(PlantedBug::RehearsalNotValidated)
+                || run.validate_reads().unwrap_or(false));
+    }
+    let (read_sets, timestamp, writers) =
+        (run.read_sets(), run.groups.timestamp(), run.groups.written_slots.clone());
+    let payloads = run.into_participants().into_prepare_bodies(read_sets);
+    link.await_gateway(Cue::Commit(CommitPlan {
+        payloads,
+        writers,
+        commit_calls,
+        timestamp,
+        is_stale,
+    }))
+    .is_err()
+}
+
+impl RunInput<'_> {
+    /// Runs the call once. The result is an error only if the call exceeds a limit.
+    fn run(&self, mut run: Trial) -> (TrialRunState, Result<Vec<u8>, Failure>) {
+        meter::begin_call(u64::MAX);
+        let fetched = self.fetch_known_keys(&mut run);
+        let (mut copies, free_bytes) =
+            (empty_state(Rules::NEWEST, run.groups.timestamp()), run.free_bytes());
+        copies.remote_size_and_growth.0 = free_bytes as u64;
+        let limits = run.groups.limits;
+        let mut space = keyspace_on(&mut copies, dispatch, free_bytes);
+        (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
+        space.log_origin.log_position.index.0 = run.groups.config.nonce;
+        let (scan_state, pushed_keys, commit_calls) =
+            (KeyScanState::default(), PushedKeys::default(), Vec::new());
+        space.trial_run_state =
+            Some(Box::new(TrialRunState { run, scan_state, pushed_keys, commit_calls }));
+        space.start_work_meter();
+        let mut reply = space.new_client_reply(Vec::new());
+        let args = space.maybe_track_reads(&self.args);
+        let outcome = fetched.and_then(|()| run_call(&mut space, args, &mut reply));
+        let outcome = reply
+            .catch_error(0, outcome)
+            .and_then(|()| work::check_limits(0))
+            .and_then(|()| atomicity::check_reply_limits(&space, &reply));
+        space.append_read_keys(&mut reply);
+        let state = space.trial_run_state.take().and_then(|it| it.downcast().ok());
+        let state: TrialRunState = *state.expect("it was put there");
+        let mut activity = Vec::new();
+        space.state_mut().script_activity.get_mut().drain(Some(&mut activity));
+        state.run.groups.link.0.borrow_mut().script_activity = activity;
+        (state, outcome.map(|()| reply.into_bytes()))
+    }
+
+    /// Performs the first round trip, which fetches the known keys and determines the run's timestamp.
+    fn fetch_known_keys(&self, run: &mut Trial) -> Result<(), Failure> {
+        let config = &run.groups.config;
+        let slots: Vec<Slot> = match &config.slot_ranges {
+            Some(ranges) => ranges.firsts().collect(),
+            None => self.keys.is_empty().then_some(config.primary_slot).into_iter().collect(),
+        };
+        let keys: Vec<_> = self.keys.iter().map(Vec::as_slice).collect();
+        run.fetch(&keys, slots.into_iter().map(|slot| (slot, Vec::new())).collect::<Queries>())?;
+        run.groups.choose_timestamp();
+        if self.args.is_empty() { Err(MALFORMED) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,246 @@
+//! The wire format of the `ASK`, `PREPARE` and `COMMIT` requests and their responses.
+
+use sunstar_base::Slot;
+use sunstar_base::call::push_argument;
+use sunstar_store::collection::DiffCursor;
+use sunstar_store::encoding::content_hash;
+use sunstar_store::slots::SlotTables;
+use sunstar_store::table::{Entry, entry_cost};
+use sunstar_txn::encoding::{take, take_argument, take_word};
+
+use crate::calls::failure::{Failure, over_limit, owned_error};
+use crate::commands::cross::prepared::ExecutionContext;
+
+/// Queries about the slot's real keys. `FETCH key bytes` and `CHECK key` return a [`KeySummary`].
+pub(super) const QUERY_FETCH_KEY: &[u8] = b"FETCH";
+pub(super) const QUERY_CHECK_KEY: &[u8] = b"CHECK";
+pub(super) const QUERY_CHECK_WATCH: &[u8] = b"WATCHED";
+pub(super) const GET_REPLY: &[u8] = b"RECALL";
+
+/// Queries that load data into a slot's temporary copy of a trial run's keys. They have no replies.
+pub(super) const QUERY_LOAD_KEY: &[u8] = b"LOAD";
+pub(super) const QUERY_LOAD_STAGED: &[u8] = b"STAGED";
+pub(super) const REPLAY: &[u8] = b"REPLAY";
+
+/// Queries that run on a slot's scratch copy, which includes the trial run's uncommitted writes.
+pub(super) const QUERY_RUN_COMMAND: &[u8] = b"RUN";
+pub(super) const QUERY_RUN_ANY_SLOT: &[u8] = b"ASIDE";
+pub(super) const QUERY_DESCRIBE_KEY: &[u8] = b"DESCRIBE";
+pub(super) const QUERY_VALUE_CHUNK: &[u8] = b"PART";
+pub(super) const QUERY_LIST_KEYS: &[u8] = b"LIST";
+
+/// The first argument of a `PREPARE` body. An empty body only takes locks.
+pub(super) const PLAN: &[u8] = b"PLAN";
+pub(super) const PREPARE_CHUNK_TAG: &[u8] = b"PUT";
+
+/// The internal command by which a trial run's `COMMIT` caches the reply of an exactly-once (`ONCE`) call.
+pub(super) const CACHE_REPLY_CALL: &[u8] = b"REMEMBER";
+
+/// The approximate size in bytes of each chunk in which a large value is transferred.
+pub(super) const VALUE_CHUNK_BYTES: usize = 512 << 10;
+
+pub(super) type Response = Result<Vec<u8>, Failure>;
+
+/// The header of a request (`ASK`) that carries a trial run's queries from the gateway to a slot.
+#[derive(Clone, Copy)]
+pub(super) struct QueryHeader {
+    pub(super) context: ExecutionContext,
+    /// The ID of the scratch copy, and the number of earlier requests to it.
+    pub(super) copy_id: u64,
+    pub(super) request_count: u32,
+    /// Whether the slot must keep its scratch copy for a later request.
+    pub(super) keep_copy: bool,
+    /// Whether the queries continue in the next request.
+    pub(super) has_more: bool,
+}
+
+/// The header of a slot's response to the queries of a gateway's trial run.
+#[derive(Clone, Copy)]
+pub(super) struct ReplyHeader {
+    pub(super) unix_ms: u64,
+    /// The offset from the slot's log time to wall-clock time, in milliseconds.
+    pub(super) wall_offset_ms: i64,
+    /// The group's instruction limit per call, and the instructions that the queries have used.
+    pub(super) work_max: u64,
+    pub(super) work_used: u64,
+    /// The most bytes that a call's reply may have in this group.
+    pub(super) reply_max: u64,
+}
+
+/// A slot's summary of one key across all databases: hash, size, expiry window and optionally the values.
+pub(super) struct KeySummary {
+    pub(super) hash: u64,
+    /// A hash that changes whenever a key of the slot is removed. It differs between replicas.
+    pub(super) removal_hash: u64,
+    /// The interval of slot time during which neither the key nor any of its fields expires.
+    pub(super) valid_interval: [u64; 2],
+    pub(super) size: u64,
+    /// The clock offset of the key's slot from the queried slot, in milliseconds.
+    pub(super) skew_ms: i64,
+    pub(super) db_mask: u16,
+    /// The key's whole values by database, if they fit the requested size.
+    pub(super) values: Vec<(u8, ValueChunk)>,
+}
+
+/// A whole value, or one chunk of a large value, as sent between a slot and the gateway.
+pub(super) struct ValueChunk {
+    pub(super) expiry: u64,
+    /// The flags that identify the chunk's encoding.
+    pub(super) flags: u8,
+    pub(super) is_last: bool,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// Hashes a key's state in all databases. The hash is equal for two states only if the key is unchanged or absent in both.
+pub(super) fn hash_key(tables: &SlotTables, key: &[u8]) -> u64 {
+    sunstar_meter::charge_bytes(40, key.len());
+    tables.find_in_dbs(Slot::of_key(key), key).fold(0, |hash, (database, entry)| {
+        content_hash::of_words(hash, &[database.into(), entry.content_hash()])
+    })
+}
+
+/// Hashes a write and its reply. The slot and the gateway compare the sums of these hashes.
+pub(super) fn digest_of_write(request_digest: u64, reply: &[u8]) -> u64 {
+    content_hash::of_bytes(request_digest, reply)
+}
+
+pub(super) fn write_response(response: &Response, out: &mut Vec<u8>) {
+    let (status, bytes) = match response {
+        Ok(reply) => (0, &reply[..]),
+        Err(failure) => (1 + u8::from(failure.is_limit()), failure.message().as_bytes()),
+    };
+    out.push(status);
+    push_argument(out, bytes);
+}
+
+pub(super) fn take_response(bytes: &mut &[u8]) -> Option<Response> {
+    let ([status], response) = (take(bytes)?, take_argument(bytes)?);
+    let text = || String::from_utf8_lossy(response).into_owned();
+    Some(match status {
+        0 => Ok(response.to_vec()),
+        1 => Err(owned_error(text())),
+        _ => Err(over_limit(text())),
+    })
+}
+
+fn write_words<const N: usize>(words: [u64; N], out: &mut Vec<u8>) {
+    out.extend(words.into_iter().flat_map(u64::to_le_bytes));
+}
+
+fn take_words<const N: usize>(bytes: &mut &[u8]) -> Option<[u64; N]> {
+    let (words, _) = bytes.split_off(..8 * N)?.as_chunks();
+    Some(std::array::from_fn(|at| u64::from_le_bytes(words[at])))
+}
+
+impl QueryHeader {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        self.context.encode(out);
+        out.extend(self.copy_id.to_le_bytes());
+        out.extend(self.request_count.to_le_bytes());
+        out.push(u8::from(self.keep_copy) | u8::from(self.has_more) << 1);
+    }
+
+    pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let (context, copy_id) = (ExecutionContext::decode(bytes)?, take_word(bytes)?);
+        let (request_count, [flags]) = (u32::from_le_bytes(take(bytes)?), take(bytes)?);
+        Some(Self {
+            context,
+            copy_id,
+            request_count,
+            keep_copy: flags & 1 != 0,
+            has_more: flags & 2 != 0,
+        })
+    }
+}
+
+impl ReplyHeader {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        let Self { unix_ms, wall_offset_ms, work_max, work_used, reply_max } = self;
+        write_words([unix_ms, wall_offset_ms.cast_unsigned(), work_max, work_used, reply_max], out);
+    }
+
+    pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let [unix_ms, ahead, work_max, work_used, reply_max] = take_words(bytes)?;
+        Some(Self { unix_ms, wall_offset_ms: ahead.cast_signed(), work_max, work_used, reply_max })
+    }
+}
+
+impl KeySummary {
+    /// Describes a key, with its values if they cost no more than `bytes_max` together.
+    pub(super) fn new(tables: &SlotTables, queried_slot: Slot, key: &[u8], bytes_max: u64) -> Self {
+        let (slot, offsets) = (Slot::of_key(key), tables.offsets());
+        let mut all = Self {
+            hash: hash_key(tables, key),
+            removal_hash: content_hash::of_counters(
+                tables.context().rules,
+                [tables.last_bulk_removal(), tables.last_removal_version(slot)],
+            ),
+            valid_interval: [0, u64::MAX],
+            size: 0,
+            skew_ms: offsets.get(slot) - offsets.get(queried_slot),
+            db_mask: 0,
+            values: Vec::new(),
+        };
+        let entries: Vec<_> = tables.find_in_dbs(slot, key).collect();
+        for &(database, entry) in &entries {
+            let [passed, upcoming] = tables.deadlines_around(slot, entry);
+            all.valid_interval[0] = all.valid_interval[0].max(passed.unwrap_or(0));
+            all.valid_interval[1] = all.valid_interval[1].min(upcoming.unwrap_or(u64::MAX));
+            all.size += entry_cost(entry).under(tables.context().rules);
+            all.db_mask |= 1 << database;
+        }
+        if all.size <= bytes_max {
+            let parts =
+                entries.iter().map(|&(at, it)| (at, ValueChunk::new(it, DiffCursor::default()).0));
+            all.values.extend(parts.filter(|(_, part)| part.is_last));
+        }
+        all
+    }
+
+    pub(super) fn has_all_values(&self) -> bool {
+        self.values.len() == self.db_mask.count_ones() as usize
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let (mut out, [from, to]) = (Vec::new(), self.valid_interval);
+        let offset = self.skew_ms.cast_unsigned();
+        write_words([self.hash, self.removal_hash, from, to, self.size, offset], &mut out);
+        out.extend(self.db_mask.to_le_bytes());
+        for (database, part) in &self.values {
+            out.push(*database);
+            part.write(&mut out);
+        }
+        out
+    }
+
+    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let bytes = &mut bytes;
+        let [hash, removal_hash, from, to, size, skew_ms] = take_words(bytes)?;
+        let (db_mask, mut values) = (u16::from_le_bytes(take(bytes)?), Vec::new());
+        while let Some([database]) = take(bytes) {
+            values.push((database, ValueChunk::take(bytes)?));
+        }
+        let (valid_interval, skew_ms) = ([from, to], skew_ms.cast_signed());
+        Some(Self { hash, removal_hash, valid_interval, size, skew_ms, db_mask, values })
+    }
+}
+
+impl ValueChunk {
+    /// Returns the chunk of a value at position `at`, and the position of the next chunk.
+    pub(super) fn new(entry: &Entry, at: DiffCursor) -> (Self, Option<DiffCursor>) {
+        let (form, bytes, next) = entry.encode_part(None, at, VALUE_CHUNK_BYTES);
+        let (expiry, flags) = (entry.expiry(), form.flags());
+        (Self { expiry, flags, is_last: next.is_none(), bytes: bytes.into_owned() }, next)
+    }
+
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        out.extend(self.expiry.to_le_bytes());
+        out.extend([self.flags, self.is_last.into()]);
+        push_argument(out, &self.bytes);
+    }
+
+    pub(super) fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (expiry, [flags, is_last]) = (take_word(bytes)?, take(bytes)?);
+        Some(Self { expiry, flags, is_last: is_last != 0, bytes: take_argument(bytes)?.to_vec() })
+    }
+}

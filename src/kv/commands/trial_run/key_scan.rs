@@ -1,0 +1,184 @@
+//! Keyspace-wide commands in a trial run at the gateway, which locks all slots for them.
+//!
+//! A script usually accesses the keys that a scan returns, page by page. So pages are read ahead, and their keys are
+//! fetched in batches.
+
+use std::collections::VecDeque;
+
+use sunstar_base::Rules;
+use sunstar_base::call::call_of;
+use sunstar_base::scope::Scope;
+use sunstar_commands::Id;
+use sunstar_txn::encoding::{take_argument, take_word};
+use sunstar_txn::rehearsal::Cue;
+
+use super::format::{QUERY_LIST_KEYS, QUERY_RUN_COMMAND};
+use super::participants::{Queries, ReadView, encode_query};
+use super::run::{Trial, empty_state};
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::memory::to_usize;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+use crate::commands::cross::all_slots::merge_range_replies;
+use crate::commands::cross::replies::parse_strings;
+use crate::commands::keyspace::scan_page;
+use crate::commands::keyspace::slots::{SCANNED_KEYS_MAX, ScanArgs};
+
+/// The number of keys fetched per batch, and of `SCAN` or `KEYS` results searched for the key that a command uses.
+const FETCH_BATCH_KEYS: usize = 2_048;
+const SEARCHED_KEYS_MAX: usize = 16_384;
+
+/// The number of local key copies at which the gateway evicts them.
+const CACHED_KEYS_MAX: usize = 16_384;
+
+#[derive(Default)]
+pub(super) struct KeyScanState {
+    /// The encoded database and options of the prefetched `SCAN`, and the last cursor returned to the script.
+    last_scan: (Vec<u8>, u64),
+    /// The keys that were read ahead, each with the cursor after it, and the cursor after all of them.
+    buffer: VecDeque<(u64, Vec<u8>)>,
+    next_cursor: u64,
+    /// The number of entries that the last read-ahead request scanned.
+    scanned: u64,
+    /// The keys of the last `SCAN` or `KEYS` reply, starting at the first one not yet fetched.
+    listed_keys: VecDeque<Vec<u8>>,
+}
+
+impl KeyScanState {
+    /// Runs a command on the whole keyspace. `call`: the command, or `KEYSPACE` with it.
+    pub(super) fn run(
+        &mut self,
+        run: &mut Trial,
+        caller: &Keyspace<'_>,
+        call: Args<'_>,
+        args: Args<'_>,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let database = caller.scope.database;
+        if args.id() == Id::SCAN {
+            return self.scan(run, caller, args, reply);
+        }
+        if !args.command.is_read() {
+            run.scratch_keyspace(&mut empty_state(Rules::NEWEST, 0), database)
+                .dispatch(call, reply)?;
+        }
+        let request =
+            Scope::of(database).around(&call_of([&b"KEYSPACE"[..]].iter().chain(args.all)));
+        let range_starts = require_locked_ranges(run)?;
+        if !args.command.is_read() {
+            for first in range_starts {
+                run.groups.add_write(first, &request, b"+OK\r\n", false);
+            }
+            *self = Self::default();
+            run.evict_keys(0);
+            return run.check_memory(0);
+        }
+        let ordinal = caller.random_below(usize::MAX) as u64;
+        let queries = encode_query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), &request]);
+        let queries: Queries =
+            range_starts.into_iter().map(|first| (first, queries.clone())).collect();
+        let replies = run.groups.query(ReadView::Scratch, queries)?.into_iter().flat_map(|it| it.1);
+        let replies = replies.collect::<Result<Vec<_>, _>>()?;
+        run.check_memory(3 * replies.iter().map(Vec::len).sum::<usize>())?;
+        if args.id() == Id::KEYS {
+            self.listed_keys =
+                replies.iter().flat_map(|response| parse_strings(response)).collect();
+        }
+        merge_range_replies(caller, args.id(), &replies, reply)
+    }
+
+    fn scan(
+        &mut self,
+        run: &mut Trial,
+        caller: &Keyspace<'_>,
+        args: Args<'_>,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let (cursor, database) = (scan_page::parse_cursor(args[1])?, caller.scope.database);
+        let count = ScanArgs::parse(&args[2..], caller.rules())?.count;
+        require_locked_ranges(run)?;
+        let scan = (Scope::of(database).around(&call_of(&args[2..])), cursor);
+        let continues = cursor != 0 && scan == self.last_scan;
+        if !continues || self.buffer.is_empty() {
+            self.scanned = if continues { (4 * self.scanned).min(SCANNED_KEYS_MAX) } else { count };
+            self.buffer.clear();
+            self.read_ahead(run, database, cursor, &args[2..])?;
+        }
+        // A read stops at the end of its slot range, but scripts that scan once with a large `COUNT` expect all keys.
+        while self.buffer.len() < to_usize(count) && is_at_range_start(run, self.next_cursor) {
+            self.read_ahead(run, database, self.next_cursor, &args[2..])?;
+        }
+        let last = self.buffer.get(to_usize(count) - 1).map(|&(cursor, _)| cursor);
+        // Keys with the same cursor must be on the same page, because no cursor can separate them.
+        let ties =
+            self.buffer.iter().skip(to_usize(count)).take_while(|it| Some(it.0) == last).count();
+        let page = self.buffer.drain(..self.buffer.len().min(to_usize(count) + ties));
+        self.listed_keys =
+            page.map(|(_, key)| key).filter(|key| !is_deleted(run, database, key)).collect();
+        let next = last.filter(|_| !self.buffer.is_empty()).unwrap_or(self.next_cursor);
+        self.last_scan = (scan.0, next);
+        scan_page::write_reply(next, self.listed_keys.iter().map(Vec::as_slice), reply)
+    }
+
+    fn read_ahead(
+        &mut self,
+        run: &mut Trial,
+        database: u8,
+        cursor: u64,
+        options: &[&[u8]],
+    ) -> Outcome {
+        run.evict_keys(CACHED_KEYS_MAX);
+        let head =
+            [QUERY_LIST_KEYS, &cursor.to_le_bytes(), &self.scanned.to_le_bytes(), &[database]];
+        let slot = run.groups.query_slot(scan_page::split_cursor(cursor).0);
+        let (mut replies, _) =
+            run.groups.query_scratch(slot, encode_query(&[&head, options].concat()))?;
+        let response = replies.pop().ok_or(MALFORMED)??;
+        let mut rest = &response[..];
+        self.next_cursor = take_word(&mut rest).ok_or(MALFORMED)?;
+        let keys = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
+        self.buffer.extend(keys.map(|(cursor, key)| (cursor, key.to_vec())));
+        Ok(())
+    }
+
+    /// Prefetches keys for a command. If `keys[0]` was returned by the last `SCAN` or `KEYS` and is not fetched yet,
+    /// the keys that follow it in that listing are fetched too.
+    pub(super) fn prefetch_listed(&mut self, run: &mut Trial, keys: &[&[u8]]) -> Outcome {
+        if self.listed_keys.is_empty() || run.knows_key(keys[0]) {
+            return Ok(());
+        }
+        let Some(at) = self.listed_keys.iter().take(SEARCHED_KEYS_MAX).position(|it| it == keys[0])
+        else {
+            return Ok(());
+        };
+        self.listed_keys.drain(..at);
+        run.evict_keys(2 * CACHED_KEYS_MAX);
+        let next = self
+            .listed_keys
+            .iter()
+            .chain(self.buffer.iter().map(|(_, key)| key))
+            .take(FETCH_BATCH_KEYS);
+        let all: Vec<_> = next.map(Vec::as_slice).chain(keys.iter().copied()).collect();
+        run.fetch(&all, Queries::new())
+    }
+}
+
+/// Returns the first slot of each locked range. If none are locked, aborts the run so that it restarts with the locks.
+fn require_locked_ranges(run: &Trial) -> Result<Vec<sunstar_base::Slot>, Failure> {
+    match &run.groups.config.slot_ranges {
+        Some(ranges) => Ok(ranges.firsts().collect()),
+        None => run.groups.link.await_gateway(Cue::Ranges).and(Err(MALFORMED)),
+    }
+}
+
+/// Returns whether a cursor is at the boundary between two slot ranges.
+fn is_at_range_start(run: &Trial, cursor: u64) -> bool {
+    let (slot, position) = scan_page::split_cursor(cursor);
+    cursor != 0 && position == 0 && run.groups.query_slot(slot) == slot
+}
+
+/// Returns whether the script has deleted a key after the key was prefetched.
+fn is_deleted(run: &mut Trial, database: u8, key: &[u8]) -> bool {
+    run.knows_key(key) && run.remote_size(key).is_none() && run.entry(database, key).is_none()
+}

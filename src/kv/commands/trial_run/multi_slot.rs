@@ -1,0 +1,281 @@
+//! Commands that need whole values of several slots. The usual handler runs each, wherever the least data has to be
+//! transferred.
+//!
+//! | command | runs |
+//! |---|---|
+//! | `RENAME`, `COPY` | on placeholders; the value goes from slot to slot |
+//! | one that stores a result computed from one slot, such as `ZRANGESTORE` | in that slot's scratch copy |
+//! | intersections and differences | at the gateway, on the members of the smallest or first source |
+//! | `SORT` with `LIMIT` and no weights | selection in the source's slot, patterns at the gateway |
+//! | all others | at the gateway |
+
+use sunstar_base::call::call_of;
+use sunstar_base::scope::{Scope, database_of};
+use sunstar_base::{Rules, Slot};
+use sunstar_commands::{Command, Id};
+use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::slots::LogContext;
+use sunstar_store::table::{Entry, entry_cost};
+
+use super::format::{QUERY_RUN_ANY_SLOT, Response};
+use super::participants::encode_query;
+use super::run::{Trial, empty_state};
+use super::value_transfer::{ValueLocation, remove_source, store_value, transfer_value};
+use crate::calls::arguments::is_arg;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::{DatabaseKey, Keyspace};
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, float};
+use crate::commands::cross::replies::{parse_int, parse_strings, skip_line};
+use crate::commands::cross::split::is_nonlocal_sort;
+use crate::commands::keys::sort;
+use crate::state::State;
+
+/// The limit on set members looked up in one round trip.
+const MEMBER_LOOKUPS_MAX: usize = 16_384;
+
+/// The key version that marks the keys written by a command in the temporary tables. Other keys have version 0.
+const WRITTEN_KEY_VERSION: u64 = 1;
+
+/// Temporary tables on which one multi-slot command runs at the gateway, with the transaction's timestamp.
+struct MultiSlotExecutor<'a> {
+    run: &'a mut Trial,
+    state: State,
+    database: u8,
+    is_in_script: bool,
+}
+
+/// Runs a command that needs whole values of several slots. `caller`: the keyspace of the gateway's trial run.
+pub(super) fn run_multi_slot(
+    run: &mut Trial,
+    caller: &Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let (database, (sources, targets)) = (caller.scope.database, args.read_and_written_keys());
+    let state = empty_state(Rules::NEWEST, run.groups.timestamp());
+    let mut workspace =
+        MultiSlotExecutor { run, state, database, is_in_script: caller.is_in_script };
+    let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
+    let is_remote = sources.iter().any(|key| workspace.run.remote_size(key).is_some());
+    match (args.id(), &targets[..]) {
+        (Id::RENAME | Id::RENAMENX | Id::COPY, _) => workspace.copy_or_rename(args, reply),
+        (_, &[target])
+            if has_one_slot
+                && is_remote
+                && !sources.contains(&target)
+                && !is_nonlocal_sort(caller, args) =>
+        {
+            workspace.store_remotely(&sources, target, args, reply)
+        }
+        (Id::SORT | Id::SORT_RO, _) if is_remote => workspace.sort(&targets, args, reply),
+        _ => workspace.fetch_and_execute(&sources, &targets, args, reply),
+    }
+}
+
+impl MultiSlotExecutor<'_> {
+    fn keyspace(&mut self) -> Keyspace<'_> {
+        let mut space = self.run.scratch_keyspace(&mut self.state, self.database);
+        space.is_in_script = self.is_in_script;
+        space
+    }
+
+    fn execute(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
+        self.state.tables.set_log_context(LogContext {
+            version: WRITTEN_KEY_VERSION,
+            ..self.state.tables.context()
+        });
+        self.keyspace().dispatch(args, reply)
+    }
+
+    /// Executes a single-key command as part of the trial run, outside the temporary tables.
+    fn run_on_key(&mut self, database: u8, all: &[&[u8]]) -> Response {
+        self.run
+            .execute(database, Args { command: Command::by_name(all[0]).ok_or(MALFORMED)?, all })
+    }
+
+    fn copy_or_rename(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
+        let from = DatabaseKey { database: self.database, key: args[1] };
+        let options = args[3..].windows(2);
+        let named =
+            options.rev().find(|it| is_arg(it[0], "DB")).and_then(|it| database_of(it[1]).ok());
+        let to = DatabaseKey { database: named.unwrap_or(self.database), key: args[2] };
+        for DatabaseKey { database, key } in [from, to] {
+            if parse_int(&self.run_on_key(database, &[b"EXISTS", key])?) > 0 {
+                self.keyspace().in_database(database, |space| space.put(key, &[], 0));
+            }
+        }
+        self.execute(args, reply)?;
+        if self.keyspace().in_database(to.database, |space| !is_written(space.entry(to.key))) {
+            return Ok(());
+        }
+        let source = match self.run.remote_size(from.key) {
+            Some(_) => ValueLocation::Remote(from.key, from),
+            None => ValueLocation::Local(
+                self.run.entry(from.database, from.key),
+                self.run.context(from.key).now_ms(),
+            ),
+        };
+        let encoded = transfer_value(self.run, &source, to.key)?;
+        if args.id() != Id::COPY {
+            remove_source(self.run, from, args)?;
+        }
+        store_value(self.run, to, encoded, args)
+    }
+
+    /// Runs a storing command on the temporary copy of the sources' slot, and transfers the result to the target's
+    /// slot. No other query reads the target key from that copy.
+    fn store_remotely(
+        &mut self,
+        sources: &[&[u8]],
+        target: &[u8],
+        args: Args<'_>,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let (run, target) = (&mut *self.run, DatabaseKey { database: self.database, key: target });
+        let request =
+            Scope { database: target.database, is_across: true }.around(&call_of(args.all));
+        run.groups.participant(run.groups.slot_of(sources[0])).keeps_scratch_copy = true;
+        let mut replies =
+            run.query_scratch(sources, encode_query(&[QUERY_RUN_ANY_SLOT, &[0; 8], &request]))?;
+        reply.push_raw(&replies.pop().ok_or(MALFORMED)??);
+        let encoded = transfer_value(run, &ValueLocation::Remote(sources[0], target), target.key)?;
+        store_value(run, target, encoded, args)
+    }
+
+    /// Runs a `SORT` of a large source. With `LIMIT`, the source's slot selects the page, so only the page is transferred.
+    fn sort(&mut self, targets: &[&[u8]], args: Args<'_>, reply: &mut Reply) -> Outcome {
+        let is_set = self.run_on_key(self.database, &[b"TYPE", args[1]])? == b"+set\r\n";
+        let Some(halves) =
+            sort::SplitSort::split(&self.keyspace(), args, is_set, MEMBER_LOOKUPS_MAX)?
+        else {
+            return self.fetch_and_execute(&[args[1]], targets, args, reply);
+        };
+        let [select, finish] = [&halves.select_command, &halves.finish_command]
+            .map(|words| words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let mut page = Collection::new(Kind::List);
+        for element in parse_strings(&self.run_on_key(self.database, &select)?) {
+            page.insert(page.len(), &element);
+        }
+        self.keyspace().store_collection(args[1], page);
+        self.fetch_and_execute(&[], targets, Args { all: &finish, ..args }, reply)
+    }
+
+    fn fetch_and_execute(
+        &mut self,
+        sources: &[&[u8]],
+        targets: &[&[u8]],
+        args: Args<'_>,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let base = self.superset_source(args.id(), sources);
+        let mut rest = sources.to_vec();
+        rest.sort_unstable_by_key(|&key| (Some(key) != base, key));
+        rest.dedup();
+        for key in rest {
+            match base.filter(|&base| base != key && self.run.remote_size(key).is_some()) {
+                Some(base) => self.load_common_members(key, base)?,
+                None => self.load_value(key)?,
+            }
+        }
+        if matches!(args.id(), Id::SORT | Id::SORT_RO) {
+            let named = sort::keys_of_patterns(&self.keyspace(), args)?;
+            // The source, or the selected page of it, is already in the temporary tables.
+            let named: Vec<_> =
+                named.iter().map(Vec::as_slice).filter(|it| *it != args[1]).collect();
+            self.run.fetch_and_mark_used(self.database, &named)?;
+            named.iter().try_for_each(|key| self.load_value(key))?;
+        }
+        // `GEORADIUS` stores in only one of its targets, and leaves the others as they are.
+        for key in targets.iter().filter(|key| targets.len() > 1 && !sources.contains(key)) {
+            self.keyspace().put(key, &[], 0);
+        }
+        self.execute(args, reply)?;
+        for key in targets {
+            let entry = self.keyspace().entry(key).cloned();
+            if entry.is_none() || is_written(entry.as_ref()) {
+                let location = ValueLocation::Local(entry, self.run.groups.timestamp());
+                let encoded = transfer_value(self.run, &location, key)?;
+                store_value(self.run, DatabaseKey { database: self.database, key }, encoded, args)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a source key that is a superset of the result: the first of a difference, or the smallest of an
+    /// intersection.
+    fn superset_source<'k>(&mut self, id: Id, sources: &[&'k [u8]]) -> Option<&'k [u8]> {
+        match id {
+            Id::SDIFF | Id::SDIFFSTORE | Id::ZDIFF | Id::ZDIFFSTORE => sources.first().copied(),
+            Id::SINTER
+            | Id::SINTERCARD
+            | Id::SINTERSTORE
+            | Id::ZINTER
+            | Id::ZINTERCARD
+            | Id::ZINTERSTORE => sources.iter().copied().min_by_key(|key| {
+                let remote_size = self.run.remote_size(key);
+                remote_size
+                    .or_else(|| Some(entry_cost(&self.run.entry(self.database, key)?).actual))
+            }),
+            _ => None,
+        }
+    }
+
+    fn load_value(&mut self, key: &[u8]) -> Outcome {
+        self.run.download_key(key)?;
+        let lag_ms = self.run.groups.timestamp().wrapping_sub(self.run.context(key).now_ms());
+        if let Some(entry) = self.run.entry(self.database, key) {
+            self.keyspace().store_copy(key, &entry, entry.expiry(), lag_ms.cast_signed());
+        }
+        Ok(())
+    }
+
+    /// Copies into the temporary tables only the members of `key` that are also in `base`.
+    fn load_common_members(&mut self, key: &[u8], base: &[u8]) -> Outcome {
+        let (name, kind): (&[u8], _) = match &self.run_on_key(self.database, &[b"TYPE", key])?[..] {
+            b"+none\r\n" => return Ok(()),
+            b"+set\r\n" => (b"SMISMEMBER", Kind::Set),
+            b"+zset\r\n" => (b"ZMSCORE", Kind::SortedSet),
+            _ => {
+                self.keyspace().put(key, &[], 0);
+                return Ok(());
+            }
+        };
+        let entry = self.keyspace().entry(base).cloned();
+        let members = entry.as_ref().and_then(Entry::collection);
+        let members = members.filter(|it| matches!(it.kind(), Kind::Set | Kind::SortedSet));
+        let members: Vec<_> = members.iter().flat_map(Collection::iter).map(|it| it.name).collect();
+        let mut found = Collection::new(kind);
+        for chunk in members.chunks(MEMBER_LOOKUPS_MAX) {
+            let response = self.run_on_key(self.database, &[&[name, key], chunk].concat())?;
+            for (member, line) in
+                chunk.iter().zip(skip_line(&response).split(|&byte| byte == b'\n'))
+            {
+                add_member(&mut found, member, line.trim_ascii_end())?;
+            }
+            self.keyspace().check_result_limits(&found)?;
+        }
+        // A dummy member that is not in `base` keeps the key from being empty, without affecting the result.
+        let longest = members.iter().map(|it| it.len()).max().unwrap_or(0);
+        let member_reply = if kind == Kind::Set { b":1" } else { b",0" };
+        add_member(&mut found, &vec![0; longest + 1], member_reply)?;
+        self.keyspace().store_collection(key, found);
+        Ok(())
+    }
+}
+
+fn is_written(entry: Option<&Entry>) -> bool {
+    entry.is_some_and(|it| it.meta().version == WRITTEN_KEY_VERSION)
+}
+
+/// Adds a member to `found` if the reply of `SMISMEMBER` or `ZMSCORE` says that it exists.
+fn add_member(found: &mut Collection<'_>, member: &[u8], response: &[u8]) -> Result<(), Failure> {
+    match response {
+        b":1" => _ = found.add(member),
+        [b',', score @ ..] => {
+            found.set_score(member, float::parse_lenient(score).ok_or(MALFORMED)?);
+        }
+        _ => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,336 @@
+//! `ASK`: a slot describes its keys to a gateway's trial run, and executes the run's commands on a scratch copy.
+//!
+//! A large value shares its nodes with its copy, so a command costs the same on the copy. A run that has locked a range
+//! of slots gets a copy of all tables.
+
+use std::ops::RangeInclusive;
+
+use sunstar_base::Slot;
+use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::scope::Scope;
+use sunstar_commands::Id;
+use sunstar_meter as meter;
+use sunstar_store::indexes::LockMode;
+use sunstar_store::slots::{LogContext, SlotTables};
+use sunstar_store::table::{Location, Name, entry_cost};
+use sunstar_txn::Answer;
+use sunstar_txn::encoding::{take_argument, take_word};
+use sunstar_txn::envelope::{SlotExtent, StepCall};
+
+use super::format::{
+    GET_REPLY, KeySummary, QUERY_CHECK_KEY, QUERY_CHECK_WATCH, QUERY_DESCRIBE_KEY, QUERY_FETCH_KEY,
+    QUERY_LIST_KEYS, QUERY_LOAD_KEY, QUERY_LOAD_STAGED, QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND,
+    QUERY_VALUE_CHUNK, QueryHeader, REPLAY, ReplyHeader, Response, ValueChunk, hash_key,
+    write_response,
+};
+use crate::calls::call::Call;
+use crate::calls::failure::{Failure, MALFORMED, unknown_command};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::memory::to_usize;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, atomicity};
+use crate::commands::cross::answers::write_answer;
+use crate::commands::cross::participant::begin;
+use crate::commands::cross::prepared::RANDOM_STRIDE_BITS;
+use crate::commands::cross::transfers;
+use crate::commands::cross::txn_step::TxnStep;
+use crate::commands::keyspace::scan_page::ScanPage;
+use crate::commands::keyspace::slots::ScanArgs;
+use crate::commands::transactions::{once, watch};
+use crate::state::State;
+use crate::state::scratch_copies::ScratchCopy;
+
+/// The failure of a query whose trial run must be retried. It produces an empty response.
+const STALE_QUERY_ERROR: Failure = Failure::SlotNotServed;
+
+/// The state of a slot while it answers one batch of queries from a gateway's trial run.
+struct QueryHandler<'a> {
+    header: QueryHeader,
+    scratch: &'a mut ScratchCopy,
+    /// The slot range, starting at this slot, that the trial run has locked for keyspace-wide commands.
+    locked_range: Option<RangeInclusive<Slot>>,
+    work_used: u64,
+}
+
+/// Validates and answers a batch of queries (`ASK`) from a gateway's trial run.
+pub(crate) fn handle_queries(
+    space: &mut Keyspace<'_>,
+    step: &StepCall<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    if !space.rules().has_rehearsals() {
+        return Err(unknown_command(&[b"ASK"]));
+    }
+    let StepCall::TrialRead(step_header, mut body, extent) = *step else { return Err(MALFORMED) };
+    let txn_step = TxnStep::new(step_header, space.rules());
+    let header = QueryHeader::decode(&mut body).ok_or(MALFORMED)?;
+    if header.request_count == 0 {
+        // Request number 0 discards any old scratch copy. Gateways free copies this way, so do it before any lock check.
+        space.state().scratch_copies.borrow_mut().take(header.copy_id);
+    }
+    let Some(mut prepared) = begin(space, &txn_step, SlotExtent::Slot, reply)? else {
+        return Ok(());
+    };
+    let kept = space.state().scratch_copies.borrow_mut().take(header.copy_id);
+    let mut scratch = kept.unwrap_or_default();
+    let mut response = Err(STALE_QUERY_ERROR);
+    if scratch.read_count == header.request_count
+        && prepared.last_slot.is_none() == (extent == SlotExtent::Slot)
+    {
+        let locked_range = prepared.last_slot.map(|last| space.slot..=last);
+        let mut handler =
+            QueryHandler { header, scratch: &mut scratch, locked_range, work_used: 0 };
+        let usage;
+        (response, usage) = space.with_key_usage(txn_step.initial_key_usage(&prepared), |space| {
+            handler.answer(space, body)
+        });
+        if let Some(refusal) = txn_step.validate(space, &mut prepared, usage, false) {
+            // Keep the scratch copy so that the request can be retried: the lock conflict concerns only the real keys.
+            retain_scratch(space, header, scratch);
+            return txn_step.refuse(space, refusal, reply);
+        }
+    } else if scratch.read_count == header.request_count.wrapping_add(1) {
+        response = Ok(std::mem::take(&mut scratch.last_response));
+    }
+    write_answer(reply, &Answer::Receipt(&[]))?;
+    match response {
+        Ok(response) => {
+            reply.push_raw(&response);
+            if header.keep_copy || header.has_more || scratch.export_position.is_some() {
+                let fragment = if header.has_more { body } else { &[] };
+                let repeats = scratch.read_count != header.request_count;
+                scratch.query_fragments.truncate(if header.has_more { usize::MAX } else { 0 });
+                scratch.query_fragments.extend_from_slice(if repeats { &[] } else { fragment });
+                (scratch.read_count, scratch.last_response) =
+                    (header.request_count.wrapping_add(1), response);
+                retain_scratch(space, header, scratch);
+            }
+            Ok(())
+        }
+        Err(Failure::SlotNotServed) => Ok(()),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn retain_scratch(space: &Keyspace<'_>, header: QueryHeader, scratch: Box<ScratchCopy>) {
+    if scratch.read_count > 0 {
+        space.state().scratch_copies.borrow_mut().insert(header.copy_id, scratch, space.tables());
+    }
+}
+
+impl QueryHandler<'_> {
+    /// Runs the queries and returns the encoded response. Stops after the first query that exceeds a limit.
+    fn answer(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Response {
+        let joined;
+        let mut queries = match &self.scratch.query_fragments[..] {
+            _ if self.header.has_more => &[],
+            [] => fragment,
+            earlier => {
+                joined = [earlier, fragment].concat();
+                &joined
+            }
+        };
+        let mut replies = Vec::new();
+        while let Some(query) = take_argument(&mut queries) {
+            space.start_work_meter();
+            let response = match self.query(space, &arguments_of(query).ok_or(MALFORMED)?) {
+                Err(Failure::SlotNotServed) => return Err(STALE_QUERY_ERROR),
+                response => response.transpose(),
+            };
+            if let Some(response) = &response {
+                write_response(response, &mut replies);
+            }
+            space.check_working_memory(2 * replies.len())?;
+            if response.is_some_and(|response| response.is_err_and(|it| it.is_limit())) {
+                break;
+            }
+        }
+        let (unix_ms, wall_offset_ms, mut body) =
+            (space.unix_ms(), space.wall_offset(), Vec::new());
+        let (work_max, reply_max) = (space.limits.work_max, space.limits.long_reply_max as u64);
+        ReplyHeader { unix_ms, wall_offset_ms, work_max, work_used: self.work_used, reply_max }
+            .encode(&mut body);
+        body.extend_from_slice(&replies);
+        Ok(body)
+    }
+
+    fn query(
+        &mut self,
+        space: &mut Keyspace<'_>,
+        query: &[&[u8]],
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let number = |mut bytes: &[u8]| take_word(&mut bytes).ok_or(MALFORMED);
+        let (slot, tables) = (space.slot, space.tables());
+        let response = match *query {
+            [QUERY_FETCH_KEY, key, bytes_max] => {
+                // Record an access for eviction in every database, because the database that the commands will use is
+                // unknown here.
+                if tables.tracks_usage() {
+                    for (database, _) in tables.find_in_dbs(Slot::of_key(key), key) {
+                        let name = Name { database, ..Name::of_key(key) };
+                        tables.touch(Location { slot: Slot::of_key(key), hash: name.hash() }, name);
+                    }
+                    tables.protect_key(Slot::of_key(key), key);
+                }
+                describe_key(space, key, number(bytes_max)?)
+            }
+            [QUERY_CHECK_KEY, key] => {
+                check_read_expiry(space, key);
+                describe_key(space, key, 0)
+            }
+            [QUERY_CHECK_WATCH, key, version] => {
+                let is_unchanged = space.in_scope(Slot::of_key(key), Scope::default(), |space| {
+                    watch::is_unchanged(space, key, version)
+                });
+                Ok(vec![is_unchanged?.into()])
+            }
+            [GET_REPLY, _, token, sequence] if once::skips_execution(space, token, sequence) => {
+                let (all, mut reply) = (&[query, &[b"PING"]].concat(), Reply::default());
+                once::once(space, Args { command: Id::CALL_ONCE.command(), all }, &mut reply)?;
+                Ok(reply.into_bytes())
+            }
+            [GET_REPLY, ..] => Ok(Vec::new()),
+            [QUERY_LOAD_KEY, key, version] if hash_key(tables, key) == number(version)? => {
+                let copy = self.tables(space);
+                for (database, entry) in tables.find_in_dbs(Slot::of_key(key), key) {
+                    let name = Name { database, ..Name::of_key(key) };
+                    copy.raw_cursor(Slot::of_key(key), name).put_copy(entry, 0, entry.expiry());
+                }
+                return Ok(None);
+            }
+            [QUERY_LOAD_STAGED, name] if let Some(entry) = space.record(name) => {
+                self.tables(space).raw_cursor(slot, Name::of_record(name)).put_copy(entry, 0, 0);
+                return Ok(None);
+            }
+            [QUERY_LOAD_KEY | QUERY_LOAD_STAGED, ..] => Err(STALE_QUERY_ERROR),
+            [REPLAY, first, mut writes] => {
+                for ordinal in number(first)?.. {
+                    let Some(write) = take_argument(&mut writes) else { break };
+                    space.start_work_meter();
+                    self.with_copy(space, |copy| execute_request(copy, ordinal, write)).map_err(
+                        |it| {
+                            // The write has succeeded before, so an error means that a key has changed.
+                            if it.is_limit() { it } else { STALE_QUERY_ERROR }
+                        },
+                    )?;
+                }
+                return Ok(None);
+            }
+            [name @ (QUERY_RUN_COMMAND | QUERY_RUN_ANY_SLOT), ordinal, request] => {
+                let ordinal = number(ordinal)?;
+                let response = self.with_copy(space, |copy| {
+                    copy.slot_range.take_if(|_| name == QUERY_RUN_ANY_SLOT);
+                    execute_request(copy, ordinal, request)
+                });
+                self.work_used += meter::used();
+                response
+            }
+            [QUERY_DESCRIBE_KEY, key, bytes_max] => {
+                Ok(KeySummary::new(self.tables(space), slot, key, number(bytes_max)?).to_bytes())
+            }
+            [QUERY_VALUE_CHUNK, key, &[database]] => {
+                Ok(self.next_value_chunk(space, key, database))
+            }
+            [QUERY_LIST_KEYS, cursor, count, &[database], ref options @ ..] => {
+                let mut search = ScanArgs::parse(options, space.rules())?;
+                search.count = number(count)?;
+                let cursor = number(cursor)?;
+                let response = self.with_copy(space, |copy| {
+                    copy.in_database(database, |copy| encode_scan_page(copy, cursor, &search))
+                });
+                self.work_used += meter::used();
+                response
+            }
+            _ => Err(MALFORMED),
+        };
+        response.map(Some)
+    }
+
+    fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
+        self.scratch.tables.get_or_insert_with(|| {
+            let mut tables = if self.locked_range.is_some() {
+                space.tables().fork()
+            } else {
+                SlotTables::new_scratch()
+            };
+            tables.set_log_context(LogContext { rules: space.rules(), ..LogContext::default() });
+            tables
+        })
+    }
+
+    /// Runs `work` on the scratch copy, with the trial run's timestamp.
+    fn with_copy<T>(
+        &mut self,
+        space: &Keyspace<'_>,
+        work: impl FnOnce(&mut Keyspace<'_>) -> T,
+    ) -> T {
+        self.tables(space);
+        let mut state =
+            State::from_tables(self.scratch.tables.take().expect("they were just made"));
+        let mut copy =
+            Keyspace::for_write(&mut state, space.dispatcher, space.slot, space.call_context());
+        (copy.owner_id, copy.scope.is_across) = (space.owner_id, self.locked_range.is_some());
+        copy.slot_range.clone_from(&self.locked_range);
+        // The scratch copies of other trial runs count against the same memory budget.
+        copy.working_bytes = to_usize(space.state().scratch_copies.borrow().bytes());
+        let result = self.header.context.run_within(&mut copy, work);
+        drop(copy);
+        self.scratch.tables = Some(state.tables);
+        result
+    }
+
+    /// Returns the next part of a key's value; empty if the key does not exist. From cluster version 6 on, the cost of
+    /// the whole value follows the part.
+    fn next_value_chunk(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
+        space.tables().protect_key(Slot::of_key(key), key);
+        let (at, mut bytes) = (self.scratch.export_position.take().unwrap_or_default(), Vec::new());
+        let mut entries = self.tables(space).find_in_dbs(Slot::of_key(key), key);
+        let entry = entries.find(|it| it.0 == database).map(|it| it.1);
+        let found = entry.map(|entry| (ValueChunk::new(entry, at), entry_cost(entry).actual));
+        drop(entries);
+        if let Some(((part, next), cost)) = found {
+            part.write(&mut bytes);
+            if space.rules().announces_staged_cost() {
+                bytes.extend(cost.to_le_bytes());
+            }
+            self.scratch.export_position = next;
+        }
+        bytes
+    }
+}
+
+/// Executes a request with the random numbers that write number `ordinal` will get at commit. Returns its reply.
+pub(super) fn execute_request(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Response {
+    let args = arguments_of(request).ok_or(MALFORMED)?;
+    space.set_rng_position(ordinal << RANDOM_STRIDE_BITS);
+    let mut reply = space.inner_reply(Vec::new());
+    let outcome = transfers::run_request(space, Call::resolve(space, &args), &mut reply);
+    atomicity::check_call_limits(space, reply.len()).and(outcome)?;
+    Ok(reply.into_bytes())
+}
+
+/// Describes a key. A lock conflict is only recorded, so that the trial run waits for all its keys at once.
+fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
+    space.check_key(key)?;
+    _ = space.check_key_lock(key, LockMode::Shared);
+    Ok(KeySummary::new(space.tables(), space.slot, key, bytes_max).to_bytes())
+}
+
+/// Checks the key and its fields for expiry by the read's clock. If any expired, the read waits for the log to catch up.
+fn check_read_expiry(space: &Keyspace<'_>, key: &[u8]) {
+    let (slot, tables) = (space.slot, space.tables());
+    for (_, entry) in tables.find_in_dbs(slot, key).filter(|it| !tables.is_expired(slot, it.1)) {
+        entry.collection().map(|collection| space.without_expired_fields(key, collection, None));
+    }
+}
+
+/// Encodes a page of `SCAN`: the next cursor, and each key after its own cursor.
+fn encode_scan_page(space: &Keyspace<'_>, cursor: u64, search: &ScanArgs<'_>) -> Response {
+    let ScanPage { keys, next_cursor } = ScanPage::read(space, cursor, search)?;
+    let mut bytes = next_cursor.to_le_bytes().to_vec();
+    for (cursor, key) in keys {
+        bytes.extend(cursor.to_le_bytes());
+        push_argument(&mut bytes, key);
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,627 @@
+//! One attempt of a trial run at the gateway: the keys that it knows, and where their commands are executed.
+//!
+//! A key is *local* if the gateway has a copy of all its values. Otherwise its commands are sent to its slot, until
+//! those round trips have cost as much as downloading it. So neither a long loop nor a large value costs more than
+//! twice the optimum.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::limits::DATABASES;
+use sunstar_base::scope::Scope;
+use sunstar_base::stage::Owner;
+use sunstar_base::{Rules, Slot};
+use sunstar_commands::Id;
+use sunstar_meter as meter;
+use sunstar_store::collection::Format;
+use sunstar_store::slots::LogContext;
+use sunstar_store::table::{Entry, Meta, Name};
+use sunstar_txn::encoding::take_word;
+
+use super::cache::CachedValues;
+use super::format::{
+    KeySummary, QUERY_CHECK_KEY, QUERY_DESCRIBE_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY,
+    QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK, Response, VALUE_CHUNK_BYTES, ValueChunk, hash_key,
+};
+use super::participants::{Participants, Queries, ReadView, encode_query, push_query};
+use super::query_handler::execute_request;
+use super::read_ahead::ReadAhead;
+use crate::api::limits::Limits;
+use crate::api::memory_budget::{MemoryBudget, SizeLimit};
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::{CallContext, DatabaseKey, Keyspace, LogOrigin};
+use crate::calls::memory::to_usize;
+use crate::calls::{Args, Handler, Outcome};
+use crate::commands::cross::prepared::ExecutionContext;
+use crate::commands::cross::transfers::ADD_ELEMENT_REQUEST;
+use crate::commands::dispatch::run_command;
+use crate::planted::{PlantedBug, is_planted};
+use crate::state::State;
+
+/// Divides the maximum call size to get the bytes (8 KiB) that cost as much to fetch as one round trip. The simulator
+/// lowers the call size, and so treats small values like large ones.
+const ROUND_TRIP_COST_DIVISOR: u64 = 448;
+
+/// One round trip fetches values up to `FETCH_BYTES_MAX` in total, but always allows `FETCH_KEY_BYTES_MIN` per key.
+const FETCH_BYTES_MAX: u64 = 8 << 20;
+const FETCH_KEY_BYTES_MIN: u64 = 256;
+
+/// The memory overhead per tracked key, excluding its name.
+const KEY_INFO_BYTES: usize = 128;
+
+/// How many copies of a write are in memory: in the run, in its plan, and in the call that carries it.
+const WRITE_MEMORY_FACTOR: usize = 3;
+
+/// The limits for a gateway's temporary tables: the undo journal may not exceed the gateway's free memory.
+const SCRATCH_LIMITS: Limits = Limits { journal_max: 0, ..Limits::STANDARD };
+
+pub(super) struct Trial {
+    pub(super) groups: Participants,
+    keys: BTreeMap<Vec<u8>, KeyInfo>,
+    key_bytes: usize,
+    /// The gateway's local copies of keys. Expiries are in the time of each key's own slot.
+    copies: State,
+    read_ahead: ReadAhead,
+    /// The keys whose cached copies have not yet been validated against their slots.
+    unvalidated_keys: Vec<Vec<u8>>,
+    /// The most memory that the call's reply has taken so far.
+    pub(super) reply_bytes: usize,
+    /// One bit for each database in which the run has looked for a key.
+    database_mask: u16,
+    /// The net bytes that the run's writes have added to the data.
+    pub(super) growth_bytes: i64,
+    /// A counter that gives each read different random numbers.
+    read_count: u64,
+    /// Whether the current commands are parts of a multi-slot command, so a push only moves an element and adds no data.
+    pub(super) is_moving_element: bool,
+}
+
+struct KeyInfo {
+    /// The key's state hash, its slot's hash of key removals, and the bitmap of its databases, as first fetched.
+    state_hash: u64,
+    slot_removal_hash: u64,
+    database_mask: u16,
+    /// The clock offset of the key's slot from the slot that is queried about the key, in milliseconds.
+    clock_offset: i64,
+    /// The milliseconds between the run's timestamp and the key's fetch. Its TTL may have been set in that interval.
+    read_lag_ms: u64,
+    /// Whether a command has used the key, as opposed to it being only prefetched.
+    is_used: bool,
+    /// Whether the key is loaded, or queued for loading, into its slot's scratch copy.
+    is_loaded: bool,
+    /// Whether the key's values were too large to be included in the first fetch.
+    is_large: bool,
+    /// The key's size and the round trips spent on its commands; `None` if the gateway has a local copy.
+    remote_cost: Option<(u64, u64)>,
+}
+
+/// Creates empty tables at time `now_ms`. Pass a group's `rules` if values will be sent to it without re-encoding.
+pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
+    State::new_scratch(LogContext { rules, now_ms, ..LogContext::default() })
+}
+
+/// Creates a keyspace on the gateway's temporary tables, which may grow by `budget` bytes.
+pub(super) fn keyspace_on(state: &mut State, dispatcher: Handler, budget: usize) -> Keyspace<'_> {
+    let before = state.tables.memory();
+    let size_limit = SizeLimit { bytes_max: before.saturating_add(budget as u64), is_hard: true };
+    let budget = MemoryBudget::new(size_limit, &SCRATCH_LIMITS, before, 0);
+    let bounds = CallContext { log_origin: LogOrigin::default(), limits: &SCRATCH_LIMITS, budget };
+    let mut space = Keyspace::for_write(state, dispatcher, Slot::default(), bounds);
+    space.owner_id = Some(Owner::default());
+    space
+}
+
+/// Runs `work`, which transfers a value, without counting it against the work limit: its bytes are charged separately.
+pub(super) fn run_unmetered<T>(work: impl FnOnce() -> T) -> T {
+    let before = meter::used();
+    let result = work();
+    meter::raise_work_limit(meter::used() - before);
+    result
+}
+
+impl Trial {
+    pub(super) fn new(groups: Participants) -> Self {
+        let (
+            keys,
+            key_bytes,
+            read_ahead,
+            unvalidated_keys,
+            reply_bytes,
+            database_mask,
+            growth_bytes,
+            read_count,
+        ) = Default::default();
+        let copies = empty_state(groups.config.rules, 0);
+        Self {
+            groups,
+            keys,
+            key_bytes,
+            copies,
+            read_ahead,
+            unvalidated_keys,
+            reply_bytes,
+            database_mask,
+            growth_bytes,
+            read_count,
+            is_moving_element: false,
+        }
+    }
+
+    /// Consumes the trial run, freeing its copies of keys, and returns its participant slots.
+    pub(super) fn into_participants(self) -> Participants {
+        self.groups
+    }
+
+    pub(super) fn free_bytes(&self) -> usize {
+        let copies = to_usize(self.copies.tables.memory());
+        let writes = WRITE_MEMORY_FACTOR * self.groups.write_bytes;
+        self.groups.link.update_memory(copies + self.key_bytes + self.reply_bytes + writes)
+    }
+
+    pub(super) fn check_memory(&self, bytes: usize) -> Outcome {
+        if bytes < self.free_bytes() {
+            Ok(())
+        } else {
+            Err(MemoryBudget::UNLIMITED.exhausted_error().into())
+        }
+    }
+
+    /// Creates a keyspace with access to all slots of the temporary tables in `state`.
+    pub(super) fn scratch_keyspace<'a>(&self, state: &'a mut State, database: u8) -> Keyspace<'a> {
+        let mut space = keyspace_on(state, run_command, self.free_bytes());
+        space.scope = Scope { database, is_across: true };
+        space
+    }
+
+    const fn round_trip_cost_bytes(&self) -> u64 {
+        self.groups.config.call_bytes_max as u64 / ROUND_TRIP_COST_DIVISOR
+    }
+
+    pub(super) fn knows_key(&self, key: &[u8]) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    /// Returns the size of a known key, or `None` if the gateway has a local copy.
+    pub(super) fn remote_size(&self, key: &[u8]) -> Option<u64> {
+        self.keys[key].remote_cost.map(|(cost, _)| cost)
+    }
+
+    /// Returns the execution context for commands on a known key.
+    pub(super) fn context(&self, key: &[u8]) -> ExecutionContext {
+        self.groups.context(self.groups.slot_of(key), self.keys[key].clock_offset)
+    }
+
+    pub(super) fn used_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.keys.iter().filter(|(_, it)| it.is_used).map(|(key, _)| key)
+    }
+
+    /// Marks all large keys as used, so that the next attempt locks them. An attempt stops at the first changed key, so
+    /// otherwise each retry would lock only one more key.
+    pub(super) fn mark_large_keys_used(&mut self) {
+        self.keys.values_mut().for_each(|info| info.is_used |= info.is_large);
+    }
+
+    /// Drops all key copies, unless there are few. With all slots locked, keys need no validation and can be fetched again.
+    pub(super) fn evict_keys(&mut self, keys_min: usize) {
+        if self.keys.len() >= keys_min {
+            (self.keys, self.key_bytes, self.copies) =
+                (BTreeMap::new(), 0, empty_state(self.groups.config.rules, 0));
+        }
+    }
+
+    /// Fetches the metadata of `keys`, and small values, in one round trip. `queries`: slots to query in any case.
+    pub(super) fn fetch(&mut self, keys: &[&[u8]], mut queries: Queries) -> Outcome {
+        let named: Vec<_> = keys.iter().filter(|key| !self.knows_key(key)).collect();
+        let mut keys = named.clone();
+        keys.sort_unstable_by_key(|key| (self.groups.slot_of(key), **key));
+        keys.dedup();
+        let (name, target) = if self.groups.has_ranges() {
+            (QUERY_DESCRIBE_KEY, ReadView::Scratch)
+        } else {
+            (QUERY_FETCH_KEY, ReadView::Committed)
+        };
+        let bytes_max = (FETCH_BYTES_MAX / keys.len().max(1) as u64)
+            .max(FETCH_KEY_BYTES_MIN)
+            .min(self.round_trip_cost_bytes());
+        for key in &keys {
+            let slot_queries = queries.entry(self.groups.slot_of(key)).or_default();
+            push_query(slot_queries, &[name, key, &bytes_max.to_le_bytes()]);
+        }
+        let replies = self.groups.query(target, queries)?.into_iter().flat_map(|(_, it)| it);
+        for (key, response) in keys.into_iter().zip(replies) {
+            let found = KeySummary::decode(&response?).ok_or(MALFORMED)?;
+            let KeySummary { hash, removal_hash: removals, db_mask, skew_ms: offset, .. } = found;
+            let (is_loaded, remote_cost) = (self.groups.has_ranges(), Some((0, 0)));
+            let read_lag_ms = if found.valid_interval[1] == u64::MAX {
+                0
+            } else {
+                self.groups.read_lag_ms(self.groups.slot_of(key))
+            };
+            let info = KeyInfo {
+                state_hash: hash,
+                slot_removal_hash: removals,
+                database_mask: db_mask,
+                clock_offset: offset,
+                read_lag_ms,
+                is_used: false,
+                is_loaded,
+                is_large: !found.has_all_values(),
+                remote_cost,
+            };
+            self.keys.insert(key.to_vec(), info);
+            self.key_bytes += KEY_INFO_BYTES + key.len();
+            self.update_copy(key, &found)?;
+        }
+        for key in named {
+            if !self.groups.has_ranges() && self.keys.get(*key).is_some_and(|it| it.is_large) {
+                self.key_bytes += key.len();
+                self.read_ahead.push(key);
+                self.unvalidated_keys
+                    .extend(self.groups.config.cache.has_copy(key).then(|| key.to_vec()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Uses the cached copies of keys whose slots report the same content hash.
+    fn use_cached_copies(&mut self) -> Outcome {
+        let mut keys = std::mem::take(&mut self.unvalidated_keys);
+        keys.retain(|key| self.remote_size(key).is_some());
+        for (key, found) in self.fetch_key_summaries(keys, 0)? {
+            let is_current = |hash| hash == found.hash || is_planted(PlantedBug::CachedCopyTrusted);
+            let Some(values) = self.groups.config.cache.get_valid(&key, is_current) else {
+                continue;
+            };
+            for (database, entry) in values.entries {
+                let name = Name { database, ..Name::of_key(&key) };
+                let mut cursor = self.copies.tables.raw_cursor(Slot::of_key(&key), name);
+                cursor.put_copy(&entry, 0, entry.expiry());
+            }
+            self.key_info_mut(&key).remote_cost = None;
+        }
+        self.check_memory(0)
+    }
+
+    /// Stores the large keys that this run has used in the cache, for later runs.
+    pub(super) fn fill_cache(&self) {
+        if self.groups.has_ranges() {
+            return;
+        }
+        let (cache, at) = (&self.groups.config.cache, self.groups.link.context());
+        for (key, info) in self.keys.iter().filter(|(_, it)| it.is_large && it.is_used) {
+            if let Some((_, rounds)) = info.remote_cost {
+                cache.add_round_trips(key, rounds, at);
+            } else {
+                let entries = self.copies.tables.find_in_dbs(Slot::of_key(key), key);
+                let entries = entries.map(|(database, entry)| (database, entry.clone())).collect();
+                let values = CachedValues { hash: hash_key(&self.copies.tables, key), entries };
+                cache.insert(key, values, at);
+            }
+        }
+    }
+
+    /// Gets a copy of a key that a command is about to use, if that is cheaper than sending the commands to its slot.
+    fn maybe_download(&mut self, key: &[u8]) -> Outcome {
+        if self.remote_size(key).is_none() {
+            return Ok(());
+        }
+        if self.groups.config.cache.has_copy(key) {
+            self.use_cached_copies()?;
+        }
+        if matches!(self.keys[key].remote_cost, Some((_, 0))) {
+            self.read_ahead()?;
+        }
+        let Some((cost, rounds)) = self.keys[key].remote_cost else { return Ok(()) };
+        // A cached copy does not help a single command, because validating the copy also takes a round trip.
+        let (cache, at) = (&self.groups.config.cache, self.groups.link.context());
+        let earlier = if rounds == 0 { 0 } else { cache.earlier_round_trips(key, cost, at) };
+        if cost <= (earlier + rounds + 1) * self.round_trip_cost_bytes()
+            && to_usize(cost) < self.free_bytes() / 4
+        {
+            self.download_key(key)?;
+        }
+        Ok(())
+    }
+
+    /// Prefetches the call's next large values, within the read-ahead credit.
+    fn read_ahead(&mut self) -> Outcome {
+        let bytes_max = (self.groups.config.call_bytes_max / 2).min(self.free_bytes() / 4);
+        let keys = self.read_ahead.next_batch(bytes_max as u64, |key| {
+            self.keys[key].remote_cost.and_then(|(cost, rounds)| (rounds == 0).then_some(cost))
+        });
+        let described = self.fetch_key_summaries(keys, VALUE_CHUNK_BYTES as u64)?;
+        described.iter().try_for_each(|(key, found)| self.update_copy(key, found))
+    }
+
+    /// Queries the scratch copies about known keys in one round trip, including values up to `bytes_max`.
+    fn fetch_key_summaries(
+        &mut self,
+        mut keys: Vec<Vec<u8>>,
+        bytes_max: u64,
+    ) -> Result<Vec<(Vec<u8>, KeySummary)>, Failure> {
+        keys.sort_unstable();
+        keys.dedup();
+        keys.sort_by_cached_key(|key| self.groups.slot_of(key));
+        let mut queries = Queries::new();
+        for key in &keys {
+            self.queue_key_loads(&[key]);
+            let slot_queries = queries.entry(self.groups.slot_of(key)).or_default();
+            push_query(slot_queries, &[QUERY_DESCRIBE_KEY, key, &bytes_max.to_le_bytes()]);
+        }
+        let replies =
+            self.groups.query(ReadView::Scratch, queries)?.into_iter().flat_map(|(_, it)| it);
+        let pairs = keys.into_iter().zip(replies);
+        pairs.map(|(key, it)| Ok((key, KeySummary::decode(&it?).ok_or(MALFORMED)?))).collect()
+    }
+
+    pub(super) fn fetch_and_mark_used(&mut self, database: u8, keys: &[&[u8]]) -> Outcome {
+        if !keys.iter().all(|key| self.knows_key(key)) {
+            self.fetch(keys, Queries::new())?;
+        }
+        self.database_mask |= 1 << database;
+        for key in keys {
+            self.key_info_mut(key).is_used = true;
+        }
+        Ok(())
+    }
+
+    fn key_info_mut(&mut self, key: &[u8]) -> &mut KeyInfo {
+        self.keys.get_mut(key).expect("it was met")
+    }
+
+    /// Executes a command whose keys share a slot.
+    pub(super) fn execute(&mut self, database: u8, args: Args<'_>) -> Response {
+        let keys: Vec<_> = args.keys().collect();
+        self.fetch_and_mark_used(database, &keys)?;
+        // A TTL may be wrong if its key was fetched after the run's timestamp, so retry. `TTL` rounds, so it tolerates
+        // 500 ms.
+        self.groups.is_stale |= match args.id() {
+            Id::PTTL | Id::HPTTL | Id::HTTL => self.keys[keys[0]].read_lag_ms > 0,
+            Id::TTL => self.keys[keys[0]].read_lag_ms >= 500,
+            _ => false,
+        };
+        let is_large = keys.iter().any(|key| self.keys[*key].is_large);
+        keys.iter().try_for_each(|key| self.maybe_download(key))?;
+        let is_move =
+            self.is_moving_element && matches!(args.id(), Id::LPUSH | Id::RPUSH | Id::SADD);
+        let words =
+            is_move.then_some(ADD_ELEMENT_REQUEST).into_iter().chain(args.all.iter().copied());
+        let request = Scope::of(database).around(&call_of(words));
+        let response = if keys.iter().all(|key| self.keys[*key].remote_cost.is_none()) {
+            self.execute_locally(&keys, &request, !args.command.is_read())
+        } else {
+            self.execute_remotely(&keys, &request, !args.command.is_read())
+        }?;
+        if is_large {
+            self.read_ahead.add_credit(response.len());
+        }
+        Ok(response)
+    }
+
+    pub(super) fn execute_locally(
+        &mut self,
+        keys: &[&[u8]],
+        request: &[u8],
+        writes: bool,
+    ) -> Response {
+        let (ordinal, before) =
+            (self.next_rng_position(keys[0], writes), self.copies.v3_data_bytes());
+        let response =
+            self.with_key_copies(keys[0], |space| execute_request(space, ordinal, request))?;
+        if writes {
+            self.growth_bytes += self.copies.v3_data_bytes() - before;
+            self.record_write(keys, request, &response, false)?;
+        }
+        Ok(response)
+    }
+
+    fn execute_remotely(&mut self, keys: &[&[u8]], request: &[u8], writes: bool) -> Response {
+        let (slot, ordinal) =
+            (self.groups.slot_of(keys[0]), self.next_rng_position(keys[0], writes));
+        let mut queries = encode_query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), request]);
+        for key in keys {
+            self.key_info_mut(key).remote_cost.iter_mut().for_each(|(_, rounds)| *rounds += 1);
+            if writes {
+                let query = [QUERY_DESCRIBE_KEY, key, &self.round_trip_cost_bytes().to_le_bytes()];
+                push_query(&mut queries, &query);
+            }
+        }
+        self.groups.participant(slot).keeps_scratch_copy |= writes;
+        let mut replies = self.query_scratch(keys, queries)?.into_iter();
+        let response = replies.next().ok_or(MALFORMED)??;
+        for (key, described) in keys.iter().zip(replies) {
+            let found = KeySummary::decode(&described?).ok_or(MALFORMED)?;
+            let before = self.remote_size(key).unwrap_or(found.size);
+            self.growth_bytes += found.size.cast_signed() - before.cast_signed();
+            self.update_copy(key, &found)?;
+        }
+        if writes {
+            self.record_write(keys, request, &response, true)?;
+        }
+        Ok(response)
+    }
+
+    /// Returns the ordinal that selects a command's random numbers. For a write, that is its index among its slot's writes.
+    fn next_rng_position(&mut self, key: &[u8], writes: bool) -> u64 {
+        self.read_count += 1;
+        if writes {
+            self.groups.participant(self.groups.slot_of(key)).write_count
+        } else {
+            !self.read_count
+        }
+    }
+
+    /// Records a write to `keys`, to be applied in their slot at commit.
+    pub(super) fn record_write(
+        &mut self,
+        keys: &[&[u8]],
+        request: &[u8],
+        reply: &[u8],
+        is_replayed: bool,
+    ) -> Outcome {
+        self.groups.add_write(self.groups.slot_of(keys[0]), request, reply, is_replayed);
+        self.queue_key_loads(keys);
+        self.check_memory(0)
+    }
+
+    /// Queues `keys` to be loaded into their slot's scratch copy before its next query.
+    fn queue_key_loads(&mut self, keys: &[&[u8]]) {
+        let participant = self.groups.participant(self.groups.slot_of(keys[0]));
+        for key in keys {
+            let info = self.keys.get_mut(*key).expect("it was met");
+            if !info.is_loaded {
+                let query = [QUERY_LOAD_KEY, key, &info.state_hash.to_le_bytes()];
+                push_query(&mut participant.pending_loads, &query);
+                info.is_loaded = participant.keeps_scratch_copy;
+            }
+        }
+    }
+
+    /// Sends queries to the slot that holds the trial run's temporary copy of `keys`.
+    pub(super) fn query_scratch(
+        &mut self,
+        keys: &[&[u8]],
+        queries: Vec<u8>,
+    ) -> Result<Vec<Response>, Failure> {
+        self.queue_key_loads(keys);
+        Ok(self.groups.query_scratch(self.groups.slot_of(keys[0]), queries)?.0)
+    }
+
+    /// Fetches the next part of a key's value from the scratch copy of `source`'s slot, with the whole value's size (0
+    /// if not reported). `None` if the key does not exist.
+    pub(super) fn fetch_value_chunk(
+        &mut self,
+        source: &[u8],
+        DatabaseKey { database, key }: DatabaseKey<'_>,
+        is_first: bool,
+    ) -> Result<Option<(ValueChunk, u64)>, Failure> {
+        let slot = self.groups.slot_of(source);
+        if is_first {
+            self.queue_key_loads(&[source]);
+        }
+        let (mut replies, scratch) = self
+            .groups
+            .query_scratch(slot, encode_query(&[QUERY_VALUE_CHUNK, key, &[database]]))?;
+        let response = replies.pop().ok_or(MALFORMED)??;
+        let mut rest = &response[..];
+        let part = ValueChunk::take(&mut rest);
+        self.groups.retain_scratch(slot, part.as_ref().filter(|it| !it.is_last).map(|_| scratch));
+        Ok(part.map(|part| (part, take_word(&mut rest).unwrap_or(0))))
+    }
+
+    /// Copies a key to the gateway, whatever its size.
+    pub(super) fn download_key(&mut self, key: &[u8]) -> Outcome {
+        let Some(cost) = self.remote_size(key) else { return Ok(()) };
+        self.check_memory(to_usize(cost))?;
+        let described =
+            encode_query(&[QUERY_DESCRIBE_KEY, key, &(VALUE_CHUNK_BYTES as u64).to_le_bytes()]);
+        let response = self.query_scratch(&[key], described)?.pop().ok_or(MALFORMED)??;
+        let found = KeySummary::decode(&response).ok_or(MALFORMED)?;
+        self.update_copy(key, &found)?;
+        for database in
+            (0..DATABASES).filter(|it| !found.has_all_values() && found.db_mask >> it & 1 == 1)
+        {
+            let mut is_first = true;
+            while let Some((part, _)) =
+                self.fetch_value_chunk(key, DatabaseKey { database, key }, is_first)?
+            {
+                self.put_chunk(key, database, &part)?;
+                is_first = false;
+                if part.is_last {
+                    break;
+                }
+            }
+        }
+        self.key_info_mut(key).remote_cost = None;
+        Ok(())
+    }
+
+    /// Replaces the gateway's copy of a key with the values that its slot has reported.
+    fn update_copy(&mut self, key: &[u8], found: &KeySummary) -> Outcome {
+        self.drop_copy(key, found.size);
+        if found.has_all_values() {
+            self.key_info_mut(key).remote_cost = None;
+            found
+                .values
+                .iter()
+                .try_for_each(|(database, part)| self.put_chunk(key, *database, part))?;
+        }
+        self.check_memory(0)
+    }
+
+    /// Drops the gateway's copy of a key of about `cost` bytes, leaving the key only in its slot's scratch copy.
+    pub(super) fn drop_copy(&mut self, key: &[u8], cost: u64) {
+        let (slot, remote_cost) = (Slot::of_key(key), &mut self.key_info_mut(key).remote_cost);
+        if remote_cost.replace((cost, remote_cost.map_or(0, |(_, rounds)| rounds))).is_none() {
+            let databases: Vec<_> =
+                self.copies.tables.find_in_dbs(slot, key).map(|it| it.0).collect();
+            for database in databases {
+                let name = Name { database, ..Name::of_key(key) };
+                self.copies.tables.raw_cursor(slot, name).remove();
+            }
+        }
+    }
+
+    fn put_chunk(&mut self, key: &[u8], database: u8, part: &ValueChunk) -> Outcome {
+        run_unmetered(|| {
+            let form = Format::validate(part.flags, &part.bytes).ok_or(MALFORMED)?;
+            let name = Name { database, ..Name::of_key(key) };
+            let mut cursor = self.copies.tables.raw_cursor(Slot::of_key(key), name);
+            cursor.load_encoded(form, &part.bytes, Meta { version: 0, expiry: part.expiry });
+            Ok(())
+        })
+    }
+
+    /// Returns the value of a key of which the gateway has a copy.
+    pub(super) fn entry(&mut self, database: u8, key: &[u8]) -> Option<Entry> {
+        self.with_key_copies(key, |space| {
+            space.in_database(database, |space| space.entry(key).cloned())
+        })
+    }
+
+    fn with_key_copies<T>(&mut self, key: &[u8], work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+        let (context, free_bytes) = (self.context(key), self.free_bytes());
+        context
+            .run_within(keyspace_on(&mut self.copies, run_command, free_bytes).set_slot(key), work)
+    }
+
+    /// Encodes each slot's read set: the used keys and their state hashes. Empty if all slots are locked.
+    pub(super) fn read_sets(&self) -> Queries {
+        let mut read_sets = Queries::new();
+        for key in self.used_keys().filter(|_| !self.groups.has_ranges()) {
+            let read_set = read_sets.entry(Slot::of_key(key)).or_default();
+            read_set.extend(self.keys[key].state_hash.to_le_bytes());
+            push_argument(read_set, key);
+        }
+        read_sets
+    }
+
+    /// Reads all used keys again. If none has changed, the values that the run saw were all current at one instant
+    /// between the two reads, however stale the first reads were.
+    pub(super) fn validate_reads(&mut self) -> Result<bool, Failure> {
+        let (mut keys, mut queries) =
+            (self.used_keys().cloned().collect::<Vec<_>>(), Queries::new());
+        keys.sort_by_cached_key(|key| Slot::of_key(key));
+        for key in &keys {
+            push_query(queries.entry(Slot::of_key(key)).or_default(), &[QUERY_CHECK_KEY, key]);
+        }
+        let replies = self
+            .groups
+            .query(ReadView::LatestCommitted, queries)?
+            .into_iter()
+            .flat_map(|(_, it)| it);
+        for (key, response) in keys.iter().zip(replies) {
+            let (found, info) = (KeySummary::decode(&response?).ok_or(MALFORMED)?, &self.keys[key]);
+            // A missing key has no version but may have been created and deleted, so the slot's removal stamp is compared.
+            let was_missed = self.database_mask & !info.database_mask != 0;
+            if found.hash != info.state_hash
+                || was_missed && found.removal_hash != info.slot_removal_hash
+                || !(found.valid_interval[0]..found.valid_interval[1])
+                    .contains(&self.context(key).now_ms())
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}

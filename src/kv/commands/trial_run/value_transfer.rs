@@ -1,0 +1,129 @@
+//! Transfers a value to a command's destination key: from the gateway, or in parts from another slot.
+
+use sunstar_base::call::call_of;
+use sunstar_base::scope::Scope;
+use sunstar_store::collection::DiffCursor;
+use sunstar_store::table::records::staged_value_name;
+use sunstar_store::table::{Entry, entry_cost};
+use sunstar_txn::rehearsal::Cue;
+
+use super::format::{PREPARE_CHUNK_TAG, QUERY_LOAD_STAGED, ValueChunk};
+use super::participants::{STALE_RUN_ERROR, push_query};
+use super::run::{Trial, run_unmetered};
+use crate::calls::failure::Failure;
+use crate::calls::keyspace::DatabaseKey;
+use crate::calls::{Args, Outcome};
+use crate::commands::cross::transfers::{
+    REMOVE_SOURCE_REQUEST, STAGED_ENCODING, STORE_VALUE_REQUEST,
+};
+
+const OK_REPLY: &[u8] = b"+OK\r\n";
+
+pub(super) enum ValueLocation<'a> {
+    /// The value is held at the gateway. Also carries the current time on the clock that the value's expiries use.
+    Local(Option<Entry>, u64),
+    /// The value is in a slot's scratch copy. The fields are a key that selects the slot, and the value's database and key.
+    Remote(&'a [u8], DatabaseKey<'a>),
+}
+
+/// A value as it is sent to its new slot.
+#[derive(Default)]
+pub(super) struct EncodedValue {
+    /// The source slot's time, and the value's expiry on that clock.
+    clock_and_expiry: [u64; 2],
+    encoding: Vec<u8>,
+    value: Vec<u8>,
+    total_bytes: u64,
+}
+
+/// Encodes a value for the slot of `target`. A large value is staged in that slot, so the gateway holds one part at a time.
+pub(super) fn transfer_value(
+    run: &mut Trial,
+    source: &ValueLocation<'_>,
+    target: &[u8],
+) -> Result<EncodedValue, Failure> {
+    let (slot, mut at) = (run.groups.slot_of(target), Some(DiffCursor::default()));
+    let (number, mut encoded) =
+        (run.groups.participant(slot).staged_value_count, EncodedValue::default());
+    loop {
+        let is_first = encoded.encoding.is_empty();
+        let (part, now_ms) = match source {
+            ValueLocation::Local(entry, now_ms) => {
+                let found = entry
+                    .as_ref()
+                    .zip(at)
+                    .map(|(it, at)| run_unmetered(|| ValueChunk::new(it, at)));
+                at = found.as_ref().and_then(|it| it.1);
+                (found.map(|it| it.0).zip(entry.as_ref().map(|it| entry_cost(it).actual)), *now_ms)
+            }
+            ValueLocation::Remote(key, name) => {
+                (run.fetch_value_chunk(key, *name, is_first)?, run.context(key).now_ms())
+            }
+        };
+        let Some((ValueChunk { expiry, flags, is_last, bytes }, cost)) = part else {
+            return Ok(encoded);
+        };
+        sunstar_meter::charge_bytes(0, bytes.len());
+        (encoded.clock_and_expiry, encoded.total_bytes) =
+            ([now_ms, expiry], encoded.total_bytes + bytes.len() as u64);
+        if is_first && is_last {
+            return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..encoded });
+        }
+        let mut head = number.to_le_bytes().to_vec();
+        if is_first && run.groups.config.rules.announces_staged_cost() {
+            head.extend(cost.to_le_bytes());
+        }
+        let body = call_of([PREPARE_CHUNK_TAG, &head, &[flags], &bytes]);
+        if !run.groups.round_trip(Cue::Stage(slot, body))?.is_empty() {
+            run.groups.is_stale = true;
+            return Err(STALE_RUN_ERROR);
+        }
+        encoded.encoding = STAGED_ENCODING.to_vec();
+        if is_last {
+            run.groups.participant(slot).staged_value_count += 1;
+            return Ok(EncodedValue {
+                value: staged_value_name(run.groups.config.nonce, number),
+                ..encoded
+            });
+        }
+    }
+}
+
+/// Stores a transferred value in its destination key, on behalf of the client's command `args`.
+pub(super) fn store_value(
+    run: &mut Trial,
+    target: DatabaseKey<'_>,
+    EncodedValue { clock_and_expiry, encoding, value, total_bytes }: EncodedValue,
+    args: Args<'_>,
+) -> Outcome {
+    if encoding == STAGED_ENCODING {
+        let slot = run.groups.slot_of(target.key);
+        push_query(&mut run.groups.participant(slot).pending_loads, &[QUERY_LOAD_STAGED, &value]);
+    }
+    if encoding == STAGED_ENCODING || run.remote_size(target.key).is_some() {
+        run.drop_copy(target.key, total_bytes);
+    }
+    let clock_and_expiry = clock_and_expiry.map(u64::to_le_bytes);
+    let request =
+        [STORE_VALUE_REQUEST, target.key, clock_and_expiry.as_flattened(), &encoding, &value];
+    add_planned_write(run, target, &request, args)
+}
+
+pub(super) fn remove_source(run: &mut Trial, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
+    add_planned_write(run, source, &[REMOVE_SOURCE_REQUEST, source.key], args)
+}
+
+/// Adds a write to the commit plan. Its reply is always `OK`, so a remote key needs no round trip.
+fn add_planned_write(
+    run: &mut Trial,
+    target: DatabaseKey<'_>,
+    head: &[&[u8]],
+    args: Args<'_>,
+) -> Outcome {
+    let request = Scope::of(target.database).around(&call_of(head.iter().chain(args.all)));
+    if run.remote_size(target.key).is_some() {
+        run.record_write(&[target.key], &request, OK_REPLY, false)
+    } else {
+        run.execute_locally(&[target.key], &request, true).map(drop)
+    }
+}

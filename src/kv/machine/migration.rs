@@ -1,0 +1,346 @@
+//! Slot migration: how log entries change the set of a group's slots.
+//!
+//! The mutating methods are called while applying entries, and behave identically on every replica, also when they
+//! fail. They are idempotent, because a new leader may repeat its predecessor's step. See `ownership` for states and
+//! IDs, and `export` for chunks.
+
+use sunstar_base::{Index, Slot, SlotSet, WallTime};
+use sunstar_store::indexes::{ClockOffsets, Lock};
+use sunstar_store::slots::{Import, SlotCounts, SlotState, SlotTables};
+use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_time};
+
+use super::Machine;
+use crate::locks::{leases, queue};
+use crate::planted::{PlantedBug, is_planted};
+
+/// The methods that migrate slots into and out of this group.
+impl Machine {
+    /// Returns whether a slot is absent, arriving, served or frozen.
+    pub fn slot_state(&self, slot: Slot) -> SlotState {
+        self.slot_ownership().state(slot)
+    }
+
+    /// Iterates over the slots migrating in or out, in ascending order. A new leader must continue their migrations.
+    pub fn migrating_slots(&self) -> impl Iterator<Item = (Slot, SlotState)> {
+        self.slot_ownership().migrating_slots_from(Slot::default())
+    }
+
+    /// Returns the slots that are served.
+    pub fn served_slots(&self) -> &SlotSet {
+        self.slot_ownership().served_slots()
+    }
+
+    /// Returns the number of slots in each ownership state.
+    pub fn slot_counts(&self) -> SlotCounts {
+        self.slot_ownership().counts()
+    }
+
+    /// Returns a snapshot of a slot's content, which can be read while the slot keeps changing. Takes constant time.
+    ///
+    /// # Errors
+    /// [`SlotError::WrongState`] unless the slot is served or frozen.
+    pub fn export(&self, slot: Slot) -> Result<SlotExport, SlotError> {
+        let is_final = match self.slot_state(slot) {
+            SlotState::Served => is_planted(PlantedBug::FinalBeforeFrozen),
+            SlotState::Frozen { .. } => true,
+            state => return Err(SlotError::WrongState { slot, state }),
+        };
+        let table = self.tables().share_table(slot);
+        let export = SlotExport::new(slot, table, is_final, self.slot_time(slot, self.clock()));
+        Ok(export.with_rules(self.rules()))
+    }
+
+    /// Sets the timestamp of a transfer chunk of `slot` to the send time `now`, regardless of when it was exported.
+    pub fn set_chunk_timestamp(&self, slot: Slot, chunk: &mut [u8], now: WallTime) {
+        set_time(chunk, self.slot_time(slot, now.max(self.clock())));
+    }
+
+    /// Starts serving a new, empty slot that no group has ever owned. Does nothing if the slot is already served.
+    ///
+    /// Call this only for the log entry that records that the slot had no owner. The machine does not track dropped
+    /// slots, so a slot that has migrated away would otherwise get two owners.
+    ///
+    /// # Errors
+    /// [`SlotError::WrongState`] if the slot is frozen or being imported.
+    pub fn create_slot(&mut self, slot: Slot) -> Result<(), SlotError> {
+        match self.slot_state(slot) {
+            SlotState::Served => Ok(()),
+            SlotState::Absent => {
+                self.set_slot_state(slot, SlotState::Served);
+                Ok(())
+            }
+            state => Err(SlotError::WrongState { slot, state }),
+        }
+    }
+
+    /// Begins importing a slot, and returns the log index that identifies the import. An import in progress keeps its ID.
+    ///
+    /// # Errors
+    /// [`SlotError::WrongState`] if the slot is served or frozen.
+    pub fn begin_import(&mut self, slot: Slot) -> Result<Index, SlotError> {
+        match self.slot_state(slot) {
+            SlotState::Absent => Ok(self.start_new_import(slot)),
+            SlotState::Arriving(import) => Ok(import.id),
+            state => Err(SlotError::WrongState { slot, state }),
+        }
+    }
+
+    /// Discards the data of a slot import, restarts it, and returns its new ID.
+    ///
+    /// # Errors
+    /// [`SlotError::StaleMigration`] if the import was already restarted. [`SlotError::WrongState`] if none is in progress.
+    pub fn restart_import(&mut self, slot: Slot, import_id: Index) -> Result<Index, SlotError> {
+        self.find_import(slot, import_id)?;
+        if !is_planted(PlantedBug::RestartKeepsContent) {
+            self.tables_mut().clear(slot);
+        }
+        Ok(self.start_new_import(slot))
+    }
+
+    /// Applies one chunk of a slot import, and returns the import's progress. Duplicate chunks are ignored.
+    ///
+    /// # Errors
+    /// If the chunk is malformed or out of order. Nothing was changed.
+    pub fn import_chunk(&mut self, bytes: &[u8]) -> Result<Import, SlotError> {
+        let chunk = Piece::parse(bytes)?;
+        let header = chunk.header;
+        let import = self.find_import(header.slot, header.import_id)?;
+        if header.sequence < import.next {
+            return Ok(import);
+        }
+        self.check_chunk_order(&header, &import)?;
+        // The source group already runs the chunk's cluster version, so every node supports it.
+        if chunk.min_cluster_version() > self.version() {
+            self.raise_version(chunk.min_cluster_version());
+        }
+        for change in chunk.changes() {
+            match change {
+                Change::Put { name, meta, format, value } => {
+                    self.tables_mut()
+                        .raw_cursor(header.slot, name)
+                        .load_encoded(format, value, meta);
+                }
+                Change::Remove { name } => {
+                    self.tables_mut().raw_cursor(header.slot, name).remove();
+                }
+            }
+        }
+        self.advance_slot_time(&header);
+        let Header { is_last: round_done, is_final, new_hash: hash, .. } = header;
+        let import = Import { next: import.next + 1, hash, is_final, round_done, ..import };
+        self.set_slot_state(header.slot, SlotState::Arriving(import));
+        Ok(import)
+    }
+
+    /// Starts serving a fully imported slot. Does nothing if the slot is already served.
+    ///
+    /// # Errors
+    /// [`SlotError::MigrationIncomplete`] if chunks are missing, [`SlotError::WrongContent`] if the content differs
+    /// from the source's; [`SlotError::StaleMigration`] or [`SlotError::WrongState`] if no import has the ID `import_id`.
+    pub fn serve_slot(&mut self, slot: Slot, import_id: Index) -> Result<(), SlotError> {
+        if self.slot_state(slot) == SlotState::Served {
+            return Ok(());
+        }
+        let import_id = self.find_import(slot, import_id)?;
+        if !(import_id.round_done && import_id.is_final) {
+            return Err(SlotError::MigrationIncomplete { slot });
+        }
+        self.check_content_hash(slot, import_id.hash)?;
+        if is_planted(PlantedBug::OnceLeftBehind) {
+            self.tables_mut().remove_internal_records(slot);
+        }
+        self.set_slot_state(slot, SlotState::Served);
+        Ok(())
+    }
+
+    /// Freezes a slot for migration, and returns the log index that identifies the freeze. Idempotent.
+    ///
+    /// # Errors
+    /// [`SlotError::WrongState`] if the slot is absent or being imported, or if locks prevent the freeze.
+    pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
+        let tables = self.tables();
+        let is_in_range = tables.locked_range(slot..=slot).is_some();
+        let is_stuck =
+            leases::migration_blockers(tables, slot).any(|lock| queue::is_abandoned(tables, lock));
+        match self.slot_state(slot) {
+            // An abandoned lock may depend on a group that is down. Do not queue the migration, which would block new
+            // locks.
+            state @ SlotState::Served if is_stuck => Err(SlotError::WrongState { slot, state }),
+            // Locks that span several slots are stored in another slot's record, which would not migrate with this slot.
+            state @ SlotState::Served
+                if is_in_range && !is_planted(PlantedBug::HeldRunFrozen)
+                    || self.tables().is_involved_in_slot_lock(slot)
+                    || leases::migration_blockers(self.tables(), slot).next().is_some() =>
+            {
+                queue::enqueue_migration(self.tables_mut(), slot);
+                Err(SlotError::WrongState { slot, state })
+            }
+            SlotState::Served => Ok(self.freeze(slot)),
+            SlotState::Frozen { log_index } => Ok(log_index),
+            state => Err(SlotError::WrongState { slot, state }),
+        }
+    }
+
+    fn freeze(&mut self, slot: Slot) -> Index {
+        let log_index = self.applied().0;
+        queue::dequeue_migration(self.tables_mut(), slot);
+        // This group will not see the slot's further changes, so caching clients must drop their keys.
+        if let Some(changes) = self.tables_mut().key_changes_mut() {
+            changes.invalidate_all();
+        }
+        self.set_slot_state(slot, SlotState::Frozen { log_index });
+        log_index
+    }
+
+    /// Resumes serving a frozen slot. The destination group must have permanently rejected this migration.
+    ///
+    /// # Errors
+    /// [`SlotError::WrongState`] if the slot is not frozen, [`SlotError::StaleMigration`] if its freeze ID is not `named`.
+    pub fn unfreeze_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
+        match self.slot_state(slot) {
+            SlotState::Frozen { log_index: since } if since == named => {
+                self.set_slot_state(slot, SlotState::Served);
+                Ok(())
+            }
+            SlotState::Frozen { log_index: since } => {
+                Err(SlotError::StaleMigration { slot, named, since })
+            }
+            state => Err(SlotError::WrongState { slot, state }),
+        }
+    }
+
+    /// Drops a frozen or importing slot whose migration has the ID `named`. Does nothing if the slot is absent.
+    ///
+    /// Takes little time however many keys there are: [`Self::free_dropped_keys`] gives their memory back.
+    ///
+    /// # Errors
+    /// [`SlotError::WrongState`] if the slot is served, [`SlotError::StaleMigration`] if the ID differs.
+    pub fn drop_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
+        let since = match self.slot_state(slot) {
+            SlotState::Absent => return Ok(()),
+            SlotState::Frozen { log_index: since }
+            | SlotState::Arriving(Import { id: since, .. }) => since,
+            state @ SlotState::Served => return Err(SlotError::WrongState { slot, state }),
+        };
+        if since != named {
+            return Err(SlotError::StaleMigration { slot, named, since });
+        }
+        self.tables_mut().clear(slot);
+        self.tables_mut().set_clock_offset(slot, 0);
+        self.set_slot_state(slot, SlotState::Absent);
+        Ok(())
+    }
+
+    /// Returns whether an importing slot has completed a transfer round, and matches its source's content at that time.
+    pub fn has_complete_copy(&self, slot: Slot) -> bool {
+        let SlotState::Arriving(import) = self.slot_state(slot) else { return false };
+        import.round_done && import.next > 0 && self.check_content_hash(slot, import.hash).is_ok()
+    }
+
+    /// Serves a slot with the best available data: its frozen content, a completely imported copy, or no keys. The
+    /// caller must know that no other group serves it, or will.
+    pub fn force_serve_slot(&mut self, slot: Slot) {
+        let is_arriving = matches!(self.slot_state(slot), SlotState::Arriving(_));
+        if is_arriving && !self.has_complete_copy(slot) {
+            // An incomplete transfer round may contain a partial collection.
+            self.discard_slot(slot);
+        }
+        self.set_slot_state(slot, SlotState::Served);
+        // Remove imported multi-slot prepare records. They are stale: the other slots in this group already have their
+        // writes.
+        let is_copied = |it: &&Lock| is_arriving && it.home_slot == slot && it.spans_slots();
+        let copied = self.tables().locks_on(slot).filter(is_copied);
+        for name in copied.map(|it| it.name.clone()).collect::<Vec<_>>() {
+            leases::remove_lock(self.tables_mut(), slot, &name);
+        }
+    }
+
+    /// Drops a slot and its data in any state, even if it is served.
+    pub fn discard_slot(&mut self, slot: Slot) {
+        let name = match self.slot_state(slot) {
+            SlotState::Absent => return,
+            SlotState::Arriving(import) => import.id,
+            SlotState::Frozen { log_index } => log_index,
+            SlotState::Served => self.freeze(slot),
+        };
+        self.drop_slot(slot, name).expect("it has that name");
+    }
+
+    /// Frees about `keys_max` keys of dropped slots, at about 50 ns per key, and returns whether more can be freed now.
+    /// Call it between event-loop turns.
+    ///
+    /// The keys are no longer part of the state, and [`Self::bytes`] does not count them.
+    pub fn free_dropped_keys(&mut self, keys_max: usize) -> bool {
+        !self.is_suspended() && self.tables_mut().reclaim(keys_max)
+    }
+
+    /// Returns how many keys of dropped slots are still in memory, including those that a snapshot or an export refers to.
+    pub fn unreclaimed_keys(&self) -> usize {
+        self.tables_unless_suspended().map_or(0, SlotTables::unreclaimed_keys)
+    }
+
+    /// Converts a log time to the slot's own time by adding its clock offset.
+    fn slot_time(&self, slot: Slot, log_time: WallTime) -> WallTime {
+        let offset = self.tables().offsets().get(slot).saturating_mul(1_000);
+        WallTime(log_time.0.saturating_add_signed(offset))
+    }
+
+    /// Advances an importing slot's time to at least a chunk's timestamp, so that expired keys stay expired.
+    fn advance_slot_time(&mut self, &Header { slot, sequence, slot_time, .. }: &Header) {
+        if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
+            return self.advance_clock(slot_time);
+        }
+        let offset = ClockOffsets::estimate_offset(slot_time.0 / 1_000, self.clock().0 / 1_000);
+        let known = if sequence == 0 { offset } else { self.tables().offsets().get(slot) };
+        self.tables_mut().set_clock_offset(slot, offset.max(known));
+    }
+
+    fn start_new_import(&mut self, slot: Slot) -> Index {
+        let import_id = self.applied().0;
+        self.set_slot_state(slot, SlotState::Arriving(Import::new(import_id)));
+        import_id
+    }
+
+    /// Returns the slot's import, which must have the ID `named`.
+    fn find_import(&self, slot: Slot, named: Index) -> Result<Import, SlotError> {
+        match self.slot_state(slot) {
+            SlotState::Arriving(import) if import.id == named => Ok(import),
+            SlotState::Arriving(Import { id: since, .. }) => {
+                Err(SlotError::StaleMigration { slot, named, since })
+            }
+            state => Err(SlotError::WrongState { slot, state }),
+        }
+    }
+
+    /// Fails unless a chunk is the next one that the import expects.
+    fn check_chunk_order(&self, header: &Header, import: &Import) -> Result<(), SlotError> {
+        let Header { slot, sequence: number, old_hash, new_hash, is_final, .. } = *header;
+        if number > import.next {
+            return Err(SlotError::TooEarly { slot, expected: import.next, found: number });
+        }
+        if import.round_done {
+            return self.check_content_hash(slot, old_hash);
+        }
+        if (new_hash, is_final) == (import.hash, import.is_final) {
+            Ok(())
+        } else {
+            Err(SlotError::WrongTransferRound { slot, number })
+        }
+    }
+
+    fn check_content_hash(&self, slot: Slot, expected: u64) -> Result<(), SlotError> {
+        let found = self.tables().slot_content_hash(slot);
+        if found == expected {
+            Ok(())
+        } else {
+            Err(SlotError::WrongContent { slot, expected, found })
+        }
+    }
+
+    fn set_slot_state(&mut self, slot: Slot, state: SlotState) {
+        self.tables_mut().ownership_mut().set(slot, state);
+    }
+}
+
+#[cfg(test)]
+mod tests;

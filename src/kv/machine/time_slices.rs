@@ -1,0 +1,129 @@
+//! Runs long calls in time slices, yielding to the core's event loop between them.
+//!
+//! ```text
+//! Machine ──keys and sessions──▶ task on a stack of its own ──▶ Done: they come back
+//!    │ keeps a summary                │ slice over    ▲
+//!    ▼                                ▼               │ resume
+//! counts, slots, last whole entry    Suspended ───────┘
+//! ```
+//!
+//! Half of a call must never be seen. So the task owns keys and sessions while it is suspended, and the machine answers
+//! only what its summary holds: the last entry that it applied whole with that entry's hash, and the counts and the
+//! states of slots from before the work began. Whatever else is asked of it then is a bug of the host's, and panics.
+
+use sunstar_meter as meter;
+use sunstar_meter::{Progress, Task};
+use sunstar_store::effects::KeyChangeLog;
+
+use super::Machine;
+use super::summary::{MachineSummary, PendingEffects};
+use crate::planted::{PlantedBug, is_planted};
+use crate::state::applied::AppliedEntry;
+
+/// A task that has used up its time slice. Its machine is [suspended](Machine::is_suspended) until the task ends.
+pub struct SuspendedTask<T>(Task<(Machine, T)>);
+
+/// The result of a task on a machine, or the suspended task.
+pub type TaskProgress<T> = Progress<T, SuspendedTask<T>>;
+
+impl Machine {
+    /// Begins a slice: work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
+    pub fn begin_time_slice(&self) {
+        let is_endless = is_planted(PlantedBug::LongCallHoldsCore);
+        meter::begin_slice(if is_endless { u64::MAX } else { self.limits.slice_work });
+    }
+
+    /// Returns whether the current time slice is used up. If so, further work should run as a suspendable task.
+    #[inline]
+    pub fn is_time_slice_over(&self) -> bool {
+        meter::is_time_slice_over()
+    }
+
+    /// Returns the metered instructions executed on this thread so far. Only differences are meaningful.
+    #[inline]
+    pub fn work_done() -> u64 {
+        meter::total_work_used()
+    }
+
+    /// Returns whether a suspended task currently owns this machine's keys and sessions.
+    #[inline]
+    pub const fn is_suspended(&self) -> bool {
+        self.summary.is_some()
+    }
+
+    /// Runs `apply` on the current log entry as a suspendable task. While suspended, the entry does not count as applied.
+    pub fn apply_in_slices<T: 'static>(
+        &mut self,
+        apply: impl FnOnce(&mut Self) -> T + 'static,
+    ) -> TaskProgress<T> {
+        self.start_task(self.last_completed_entry, apply)
+    }
+
+    /// Runs `read` between log entries as a suspendable task. While it is suspended, no entry can begin.
+    pub fn read_in_slices<T: 'static>(
+        &mut self,
+        read: impl FnOnce(&Self) -> T + 'static,
+    ) -> TaskProgress<T> {
+        self.start_task((self.applied, self.state_hash()), |machine| read(machine))
+    }
+
+    fn start_task<T: 'static>(
+        &mut self,
+        (applied, state_hash): (AppliedEntry, u64),
+        work: impl FnOnce(&mut Self) -> T + 'static,
+    ) -> TaskProgress<T> {
+        let (ownership, counts) = (self.tables().share_ownership(), self.size_counts());
+        let data_size = self.data_size();
+        let mut dataset = self.dataset.take();
+        let tables = &mut dataset.as_deref_mut().expect("its counts were read").state.tables;
+        tables.events_mut().move_events(&mut self.pending_effects.events);
+        self.pending_effects
+            .changes
+            .extend(tables.key_changes_mut().into_iter().flat_map(KeyChangeLog::take));
+        let (metadata, pending_effects) = (self.metadata.clone(), PendingEffects::default());
+        let mut worker = Self { dataset, metadata, pending_effects, summary: None, ..*self };
+        (self.applied, self.summary) =
+            (applied, Some(MachineSummary { ownership, counts, data_size, state_hash }));
+        let progress = Task::start(move || {
+            let result = work(&mut worker);
+            (worker, result)
+        });
+        self.on_progress(progress)
+    }
+
+    fn on_progress<T>(
+        &mut self,
+        progress: Progress<(Self, T), Task<(Self, T)>>,
+    ) -> TaskProgress<T> {
+        match progress {
+            Progress::Done((worker, result)) => {
+                self.restore_dataset(worker);
+                Progress::Done(result)
+            }
+            Progress::Suspended(task) => Progress::Suspended(SuspendedTask(task)),
+        }
+    }
+
+    fn restore_dataset(&mut self, worker: Self) {
+        assert!(self.summary.take().is_some(), "{}: the work is another machine's", self.group);
+        (self.dataset, self.applied, self.memory_limits) =
+            (worker.dataset, worker.applied, worker.memory_limits);
+    }
+}
+
+impl<T> SuspendedTask<T> {
+    /// Resumes the task for the rest of the time slice. `machine` must be the one that started it.
+    pub fn resume(self, machine: &mut Machine) -> TaskProgress<T> {
+        machine.on_progress(self.0.resume())
+    }
+
+    /// Returns the instructions that the suspended call has taken so far.
+    pub const fn call_work_used(&self) -> u64 {
+        self.0.call_work_used()
+    }
+
+    /// Cancels the task as soon as possible. Afterwards `machine` may only be freed.
+    pub fn abandon(self, machine: &mut Machine) {
+        machine.restore_dataset(self.0.cancel().0);
+    }
+}

@@ -1,0 +1,115 @@
+//! Decides when client requests may be answered, and when they must be rejected.
+
+use sunstar_base::{GroupId, Index, Micros, WallTime};
+
+use super::Merge;
+use super::lane::Lane;
+use super::planted::{PlantedBug, is_planted};
+
+/// Why a lane rejects a command or a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The lane was removed or has not joined yet. The client should use another lane.
+    #[error("lane {0} takes no part in the merge")]
+    NoPart(GroupId),
+    /// The backlog of entries that wait for a slow lane is over its limit.
+    #[error("{bytes} bytes of commands wait for lane {lane}, which has fallen silent")]
+    Stalled {
+        /// The lane that holds up the merge.
+        lane: GroupId,
+        /// The size of the backlog, in bytes.
+        bytes: usize,
+    },
+}
+
+/// The status of a lane, for diagnostics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LaneView {
+    /// The lane's id.
+    pub lane: GroupId,
+    /// The timestamp up to which this replica knows all of the lane's entries.
+    pub frontier: WallTime,
+    /// How far `frontier` is behind the latest appended timestamp; 0 if no entry waits for this lane.
+    pub lag: Micros,
+    /// Entries that are committed and wait for other lanes.
+    pub waiting: usize,
+    /// How many microseconds the leader's clock was ahead of the local one at its last message. Network delay lowers
+    /// this value.
+    pub skew_us: Option<i64>,
+}
+
+impl Merge {
+    /// Checks whether a lane's leader may accept `bytes` more of commands. Logged entries are always merged, so the
+    /// backlog can exceed its limit by what the leaders accept before they notice.
+    ///
+    /// # Errors
+    /// If the lane is not active, or too many bytes wait for a lane without a reachable leader.
+    pub fn admit(&self, lane: GroupId, bytes: usize) -> Result<(), Refusal> {
+        if !self.takes_part(lane) {
+            return Err(Refusal::NoPart(lane));
+        }
+        // An empty backlog admits any size. Otherwise a command larger than the limit could never be admitted.
+        if self.backlog == 0 || self.backlog + bytes <= self.config.backlog_bytes_max {
+            return Ok(());
+        }
+        let slowest = self.active_lanes().min_by_key(|(_, lane)| lane.complete_upto_time());
+        let (lane, _) = slowest.expect("one takes part: looked at above");
+        Err(Refusal::Stalled { lane, bytes: self.backlog })
+    }
+
+    /// Returns the lane's last entry whose position in the merged order is final, so that every new operation is
+    /// ordered after it. A write up to this index may be acknowledged before it is applied, if its reply does not
+    /// depend on the state.
+    ///
+    /// Being committed is not enough: a lane whose clock is behind may still assign a lower timestamp.
+    pub fn fixed_index(&self, lane: GroupId) -> Index {
+        let Some(own) = self.lanes.get(&lane).filter(|lane| lane.is_active) else {
+            return Index::ZERO;
+        };
+        if is_planted(PlantedBug::AnsweredWhenCommitted) {
+            return own.last_index();
+        }
+        let horizon = self.active_lanes().map(|(_, lane)| lane.complete_upto_time()).min();
+        let horizon = horizon.unwrap_or_default();
+        // No waiting entry is final while a lane change is pending, because the change may add a lane or remove this one.
+        let changes = |lane: &Lane| lane.queued_up_to(horizon).any(super::Entry::changes_lanes);
+        let last = own.queued_up_to(horizon).last().map(|entry| entry.index);
+        let changes = self.active_lanes().any(|(_, lane)| changes(lane));
+        last.filter(|_| !changes).unwrap_or(own.last_merged.index)
+    }
+
+    /// Converts a lane's read index into the merged index that must be applied before the read is answered. Returns
+    /// `None` until enough entries have been committed and merged.
+    ///
+    /// Any write acknowledged before the read began had waited for this lane to reach its timestamp. So all entries up
+    /// to the timestamp at `index` must be merged, including those of higher lanes.
+    ///
+    /// # Errors
+    /// If the lane is not active, because its index then implies nothing about other lanes.
+    pub fn read_index(&self, lane: GroupId, index: Index) -> Result<Option<Index>, Refusal> {
+        let own = self.lanes.get(&lane).filter(|lane| lane.is_active);
+        let own = own.ok_or(Refusal::NoPart(lane))?;
+        if is_planted(PlantedBug::ReadOfOneLane) {
+            return Ok((index <= own.last_merged.index).then_some(self.merged_index));
+        }
+        let Some(timestamp) = own.timestamp_at(index) else { return Ok(None) };
+        let is_past = |lane: &Lane| {
+            lane.complete_upto_time() >= timestamp && lane.queued_up_to(timestamp).next().is_none()
+        };
+        let all = self.active_lanes().all(|(_, lane)| is_past(lane));
+        Ok(all.then_some(self.merged_index))
+    }
+
+    /// Returns the status of each active lane, for diagnostics.
+    pub fn views(&self) -> impl Iterator<Item = LaneView> {
+        let wanted =
+            self.active_lanes().map(|(_, lane)| lane.appended_stamp()).max().unwrap_or_default();
+        self.active_lanes().map(move |(id, lane)| LaneView {
+            lane: id,
+            frontier: lane.complete_upto_time(),
+            lag: Micros(wanted.0.saturating_sub(lane.complete_upto_time().0)),
+            waiting: lane.queue_len(),
+            skew_us: lane.clock_skew(),
+        })
+    }
+}

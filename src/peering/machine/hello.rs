@@ -1,0 +1,178 @@
+//! The first frames of a connection, with a node or a client. Format: `schema/handshake.fbs`.
+
+use sunstar_base::{ClusterId, CoreId, GroupId, NodeId, PeerCore, Time};
+use sunstar_placement::ShardMap;
+use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
+use sunstar_wire::handshake::{
+    ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose,
+};
+
+use super::{Peering, Role, Settings};
+use crate::handshake::LocalNode;
+use crate::output::{DialPurpose, Ending, InboundLink, Output};
+use crate::registry::Storage;
+
+impl<S: Copy + Ord> Peering<S> {
+    /// Checks a client's handshake, and returns the core that is to answer and serve it.
+    ///
+    /// # Errors
+    /// If the client is rejected. The text of [`Ending::Refused`] is for [`client_reply`](Self::client_reply).
+    pub fn handle_client_hello(&self, frame: &Frame<'_>) -> Result<CoreId, Ending> {
+        let hello = ClientHello::parse(frame)?;
+        self.local_node().check_client(&hello)?;
+        Ok(match hello.group {
+            GroupId(0) => self.settings.core,
+            group => ShardMap::home_core(group, self.settings.smp),
+        })
+    }
+
+    /// Encodes the handshake reply to a client whose connection is served by `core`.
+    pub fn client_reply(&self, core: CoreId, refusal: Option<String>) -> Vec<u8> {
+        let Settings { cluster, node, smp, .. } = self.settings;
+        let mut bytes = Vec::new();
+        ClientHelloReply { protocol: PROTOCOL_VERSION, cluster, node, core, smp, refusal }
+            .encode(&mut bytes);
+        bytes
+    }
+
+    /// Answers [`Output::Dial`] with a socket that is connecting, or with none if that failed.
+    pub fn handle_dial(&mut self, now: Time, dial: DialPurpose, socket: Option<S>) {
+        let Some(socket) = socket else { return self.outgoing_closed(now, dial) };
+        let purpose = match dial {
+            DialPurpose::Link(peer) if let Some(link) = self.links.get_mut(&peer) => {
+                link.dialer.mark_connecting(socket);
+                PeerPurpose::ReplicaLink
+            }
+            DialPurpose::Detector(node) if let Some(detector) = self.detectors.get_mut(&node) => {
+                detector.mark_connecting(now, socket);
+                PeerPurpose::FailureDetector
+            }
+            _ => return self.outputs.push_back(Output::Close(socket, Ending::NodeRemoved)),
+        };
+        self.roles.insert(socket, Role::Calling(dial));
+        self.deadlines.begin(now, socket);
+        let Settings { cluster, node, incarnation, core, smp, .. } = self.settings;
+        let hello = PeerHello {
+            protocol: PROTOCOL_VERSION,
+            cluster,
+            node,
+            incarnation,
+            core,
+            smp,
+            purpose,
+            wanted_node: dial.target().node,
+            wanted_core: dial.target().core,
+            epoch: self.map.epoch,
+            address: self.map.node(node).map(|me| me.peer_address.clone()),
+        };
+        self.send(socket, |bytes| hello.encode(bytes));
+    }
+
+    /// Replaces a connection that this core has made. The node counts as down only if the new one fails, so no election
+    /// follows. Other sockets are ignored.
+    pub fn redial(&mut self, now: Time, socket: S) {
+        let Some(dial) = self.roles.get(&socket).and_then(|role| role.purpose()) else { return };
+        self.roles.remove(&socket);
+        self.outputs.push_back(Output::Close(socket, Ending::Superseded));
+        match dial {
+            DialPurpose::Link(peer) => {
+                self.links.get_mut(&peer).expect("a link outlives its socket").dialer.restart();
+            }
+            DialPurpose::Detector(node) => {
+                self.detectors.get_mut(&node).expect("a detector outlives its socket").reconnect();
+            }
+        }
+        self.dial(now, dial);
+    }
+
+    pub(super) fn dial(&mut self, now: Time, dial: DialPurpose) {
+        match self.map.node(dial.target().node) {
+            Some(node) => self.outputs.push_back(Output::Dial(dial, node.peer_address.clone())),
+            None => self.outgoing_closed(now, dial),
+        }
+    }
+
+    /// Checks another node's handshake, and replies to it.
+    pub(super) fn handle_peer_hello(
+        &mut self,
+        now: Time,
+        socket: S,
+        frame: &Frame<'_>,
+        store: &mut dyn Storage,
+    ) -> Result<Option<InboundLink>, Ending> {
+        let hello = PeerHello::parse(frame)?;
+        self.check_hello_for_rival(&hello);
+        let refusal = self.admit_peer(now, &hello, store).err();
+        let is_inquiry = hello.cluster == ClusterId(0);
+        let gets_map =
+            if is_inquiry { self.map.node(hello.node).is_some() } else { self.was_removed(&hello) };
+        let Settings { cluster, node, incarnation, smp, .. } = self.settings;
+        let reply = PeerHelloReply {
+            protocol: PROTOCOL_VERSION,
+            cluster,
+            node,
+            incarnation,
+            smp,
+            refusal,
+            map: gets_map.then(|| (self.map.epoch, (self.settings.encode_map)(&self.map))),
+            has_met: is_inquiry && self.incarnations().known(hello.node).is_some(),
+            came_later: is_inquiry && self.settings.founding_config.is_none(),
+            resp_address: self.settings.resp_address.clone(),
+            plain_address: self.settings.plain_address.clone(),
+        };
+        self.send(socket, |bytes| reply.encode(bytes));
+        if let Some(refusal) = reply.refusal {
+            return Err(if is_inquiry {
+                Ending::InquiryAnswered
+            } else {
+                Ending::Refused(refusal)
+            });
+        }
+        if hello.purpose == PeerPurpose::FailureDetector {
+            self.roles.insert(socket, Role::DetectorIn(hello.node));
+            return Ok(None);
+        }
+        self.roles.remove(&socket);
+        let from = PeerCore { node: hello.node, core: hello.core };
+        Ok(Some(InboundLink { from, core: hello.wanted_core }))
+    }
+
+    /// Checks that an outgoing handshake was accepted, and by the node that was dialled.
+    pub(super) fn check_hello_reply(
+        &self,
+        called: NodeId,
+        reply: &PeerHelloReply,
+    ) -> Result<(), Ending> {
+        match &reply.refusal {
+            Some(refusal) => Err(Ending::RefusedByPeer(refusal.clone())),
+            None => Ok(self.local_node().check_reply(called, reply)?),
+        }
+    }
+
+    pub(super) fn local_node(&self) -> LocalNode<'_> {
+        let Settings { cluster, node, smp, .. } = self.settings;
+        LocalNode { cluster, node, smp, shard_map: &self.map }
+    }
+
+    fn admit_peer(
+        &mut self,
+        now: Time,
+        hello: &PeerHello,
+        store: &mut dyn Storage,
+    ) -> Result<(), String> {
+        self.local_node().check_peer(hello).map_err(|refusal| refusal.to_string())?;
+        // Resume monitoring the node, because it may have restarted, possibly with another disk.
+        self.mark_used(now, hello.node);
+        self.registry
+            .admit(now, hello.node, hello.incarnation, store)
+            .map_err(|error| error.to_string())
+    }
+
+    /// Whether the connecting node was removed by a map that it lacks. No peer admits it, so the refusal must carry the
+    /// map.
+    fn was_removed(&self, hello: &PeerHello) -> bool {
+        let is_removed =
+            hello.cluster == self.settings.cluster && self.map.node(hello.node).is_none();
+        is_removed && (1..self.map.epoch).contains(&hello.epoch)
+    }
+}

@@ -1,0 +1,176 @@
+//! Chooses the groups that own slots in each [`Layout`], using only the map.
+//!
+//! From cluster version 6 on, the leader puts all slots in one group if they fit (`planning::admission`).
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
+
+use super::{DEFAULT_REPLICAS, GroupInfo, Layout, ShardMap};
+
+/// The tolerated imbalance of slots between nodes, in percent of the shares they would have if all groups owned slots.
+const IMBALANCE_PERCENT_MAX: usize = 110;
+
+impl Layout {
+    /// Returns the ascending slot owners after `map` changes to this layout, or `None` if it cannot change.
+    ///
+    /// An automatic change must move a slot, and yields to an operator's command that was logged first.
+    pub fn owners_after(self, map: &ShardMap) -> Option<Vec<GroupId>> {
+        let all = || map.active_groups().map(|group| group.id).collect();
+        let owners = match self {
+            Self::Gathered | Self::Pinned => return Some(fewest_owner_groups(map, &[])),
+            Self::Spread => return Some(all()),
+            Self::New if map.has_initial_owners() => fewest_owner_groups(map, &[]),
+            // `Widened` distributes by slot count, which would undo an earlier balancing by bytes.
+            Self::Widened if map.layout == Self::Balanced => return None,
+            Self::Widened if map.layout.is_automatic() => {
+                fewest_owner_groups(map, &map.owning_groups())
+            }
+            Self::Outgrown { .. } if map.layout.is_automatic() => all(),
+            _ => return None,
+        };
+        (owners != map.owning_groups()).then_some(owners)
+    }
+}
+
+/// Returns `kept` plus the fewest other groups needed to fill the nodes evenly, ascending.
+///
+/// Greedily picks the group whose members hold the least so far. No replica moves.
+fn fewest_owner_groups(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
+    let (all, counts) = (NodeCoverage::from_groups(map.active_groups()), map.slot_counts());
+    let (chosen, mut others): (Vec<_>, Vec<_>) =
+        map.active_groups().partition(|it| kept.contains(&it.id));
+    let mut coverage = NodeCoverage::from_groups(chosen);
+    while !coverage.is_as_even_as(&all) {
+        let cost = |group: &GroupInfo| {
+            let missing_replicas = DEFAULT_REPLICAS.saturating_sub(group.members.len());
+            let held: usize =
+                group.members.iter().filter_map(|node| coverage.replica_counts.get(node)).sum();
+            // Prefer a group that already owns most or some of the slots, because fewer slots then have to move.
+            let halves = counts.get(&group.id).map(|count| count.div_ceil(SLOT_COUNT / 2));
+            let led = coverage.leader_counts.get(&group.preferred_leader).copied();
+            (missing_replicas, held, Reverse(halves), led, group.id)
+        };
+        let best = (0..others.len()).min_by_key(|&at| cost(others[at]));
+        coverage.add(others.swap_remove(best.expect("all groups are as even as themselves")));
+    }
+    coverage.groups.sort_unstable();
+    coverage.groups
+}
+
+/// A set of groups, with each node's number of replicas and leaders among them.
+#[derive(Default)]
+struct NodeCoverage {
+    groups: Vec<GroupId>,
+    replica_counts: BTreeMap<NodeId, usize>,
+    leader_counts: BTreeMap<NodeId, usize>,
+}
+
+impl NodeCoverage {
+    fn from_groups<'a>(groups: impl IntoIterator<Item = &'a GroupInfo>) -> Self {
+        let mut coverage = Self::default();
+        for group in groups {
+            coverage.add(group);
+        }
+        coverage
+    }
+
+    fn add(&mut self, group: &GroupInfo) {
+        self.groups.push(group.id);
+        *self.leader_counts.entry(group.preferred_leader).or_default() += 1;
+        for &node in &group.members {
+            *self.replica_counts.entry(node).or_default() += 1;
+        }
+    }
+
+    /// The shares of the slots on the emptiest and the fullest node that has any, in millionths.
+    fn slot_share_range(&self) -> Option<[usize; 2]> {
+        let counts = [self.replica_counts.values().min()?, self.replica_counts.values().max()?];
+        Some(counts.map(|count| count * 1_000_000 / self.groups.len()))
+    }
+
+    fn is_as_even_as(&self, other: &Self) -> bool {
+        let is_near = |less, more| more * 100 <= less * IMBALANCE_PERCENT_MAX;
+        self.replica_counts.len() == other.replica_counts.len()
+            && self.slot_share_range().zip(other.slot_share_range()).is_some_and(
+                |([least, most], [floor, ceiling])| is_near(least, floor) && is_near(ceiling, most),
+            )
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use sunstar_base::{Slot, WallTime};
+
+    use super::*;
+    use crate::{Command, Master, NodeInfo, Refusal};
+
+    const SATURATED_LAYOUT: Layout = Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
+
+    pub(crate) fn node_info(id: u64) -> NodeInfo {
+        let (client_address, peer_address) = (format!("n{id}:1"), format!("n{id}:2"));
+        NodeInfo { id: NodeId(id), client_address, peer_address }
+    }
+
+    pub(crate) fn consolidated_master(nodes: u32, cores: u32) -> Master {
+        let map = ShardMap::initial((1..=nodes.into()).map(node_info).collect(), nodes * cores);
+        let mut master = Master::new(map.unwrap());
+        apply_layout(&mut master, Layout::New).unwrap();
+        master
+    }
+
+    /// Applies `layout`, and returns the number of groups that own slots.
+    fn apply_layout(master: &mut Master, layout: Layout) -> Result<usize, Refusal> {
+        master.apply(&Command::Arrange(layout), WallTime(0))?;
+        Ok(master.latest().owning_groups().len())
+    }
+
+    #[test]
+    fn a_new_cluster_uses_as_few_groups_as_fill_its_nodes() {
+        for (nodes, owners) in [(1, 1), (2, 1), (3, 1), (4, 4), (5, 5), (6, 2), (9, 3)] {
+            let mut master = consolidated_master(nodes, 4);
+            assert_eq!(master.latest().owning_groups().len(), owners, "{nodes} nodes");
+            assert_eq!(apply_layout(&mut master, Layout::Widened), Err(Refusal::NoChange));
+        }
+    }
+
+    #[test]
+    fn a_fourth_node_gets_its_share_and_a_third_changes_nothing() {
+        let mut master = consolidated_master(2, 6);
+        for (id, owners) in [(3, Err(Refusal::NoChange)), (4, Ok(4))] {
+            master.apply(&Command::AddNode(node_info(id)), WallTime(0)).unwrap();
+            assert_eq!(apply_layout(&mut master, Layout::Widened), owners);
+        }
+        assert_eq!(apply_layout(&mut master, SATURATED_LAYOUT), Ok(12));
+        let layouts = [1, 2, 4, 5, 6].map(|epoch| master.map_at(epoch).unwrap().layout);
+        assert_eq!(
+            layouts,
+            [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED_LAYOUT]
+        );
+    }
+
+    #[test]
+    fn the_cluster_never_overrides_an_operator() {
+        let moved = Command::Move { slots: vec![Slot::default()], to: GroupId(2) };
+        for command in [moved, Command::Arrange(Layout::Pinned), Command::Arrange(Layout::Spread)] {
+            let mut master = consolidated_master(3, 2);
+            master.apply(&command, WallTime(0)).unwrap();
+            for step in [Layout::New, Layout::Widened, SATURATED_LAYOUT] {
+                assert_eq!(apply_layout(&mut master, step), Err(Refusal::NoChange), "{command:?}");
+            }
+            assert_eq!(apply_layout(&mut master, Layout::Gathered), Ok(1));
+            assert_eq!(apply_layout(&mut master, Layout::Gathered), Err(Refusal::NoChange));
+            assert_eq!(apply_layout(&mut master, SATURATED_LAYOUT), Ok(6));
+        }
+    }
+
+    #[test]
+    fn slots_consolidate_in_the_group_that_owns_the_most() {
+        let mut master = consolidated_master(3, 1);
+        let moved = Command::Move { slots: Slot::all().skip(9).collect(), to: GroupId(3) };
+        master.apply(&moved, WallTime(0)).unwrap();
+        apply_layout(&mut master, Layout::Pinned).unwrap();
+        assert_eq!(master.latest().owning_groups(), [GroupId(3)]);
+    }
+}

@@ -1,0 +1,119 @@
+//! Decides from the nodes' reports when the cluster spreads its slots for their load.
+//!
+//! It acts only while all nodes report, except replaced ones. A silent node may be down, may have clients whose work
+//! crosses slots, or may have been told to keep the slots where they are.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{Micros, NodeId, Time};
+
+use super::{Forecast, Layout, Master, NodeLoad};
+
+/// How long a load report stays valid. Nodes send one every two seconds.
+const REPORT_LIFETIME: Micros = Micros::from_secs(5);
+
+/// How long the forecast must continuously favour spreading the slots: four reports from each node.
+const SUSTAINED_LOAD_TIME: Micros = Micros::from_millis(5_500);
+
+/// The minimum time between forecasts, so that a large cluster computes no more of them than a small one.
+const FORECAST_INTERVAL: Micros = Micros::from_millis(500);
+
+/// Tracks the nodes' load on the shard master's leader, to decide when to spread slots. Not replicated.
+#[derive(Debug, Default)]
+pub struct LayoutPlanner {
+    node_loads: BTreeMap<NodeId, NodeLoad>,
+    /// When each node's latest report arrived.
+    reported_at: BTreeMap<NodeId, Time>,
+    next_forecast_at: Time,
+    forecast: Option<Forecast>,
+    /// Since when every forecast has favoured spreading the slots.
+    spread_wanted_since: Option<Time>,
+}
+
+impl LayoutPlanner {
+    /// Records a node's load report.
+    pub fn record_load(&mut self, now: Time, node: NodeId, load: NodeLoad) {
+        self.node_loads.insert(node, load);
+        if self.reported_at.insert(node, now).is_none_or(|before| before + REPORT_LIFETIME < now) {
+            self.spread_wanted_since = None;
+        }
+    }
+
+    /// Returns the layout to change to now, if any. `is_settled` means that no slot or replica is moving, so all load
+    /// comes from clients.
+    pub fn next_layout(&mut self, now: Time, master: &Master, is_settled: bool) -> Option<Layout> {
+        if now < self.next_forecast_at {
+            return None;
+        }
+        self.next_forecast_at = now + FORECAST_INTERVAL;
+        self.reported_at.retain(|_, at| now <= *at + REPORT_LIFETIME);
+        self.node_loads.retain(|node, _| self.reported_at.contains_key(node));
+        let since = self.spread_wanted_since.take().unwrap_or(now);
+        let (map, policy) = (master.latest(), master.policy());
+        let has_reported = |node| self.node_loads.contains_key(node) || policy.lost.contains(node);
+        let is_known = is_settled && map.nodes.iter().all(|node| has_reported(&node.id));
+        self.forecast = is_known.then(|| Forecast::from_loads(map, &self.node_loads)).flatten();
+        let forecast @ Forecast { busy_percent, throughput_percent, .. } = self.forecast?;
+        self.spread_wanted_since = forecast.reason_not_to_spread().is_none().then_some(since);
+        let step = Layout::Outgrown { busy_percent, throughput_percent };
+        // Spreading moves slots of all groups, so any pinned group prevents it.
+        let is_allowed =
+            !policy.is_paused && policy.pinned.is_empty() && step.owners_after(map).is_some();
+        (is_allowed && self.spread_wanted_since? + SUSTAINED_LOAD_TIME <= now).then_some(step)
+    }
+
+    /// Returns the latest forecast, unless the load was unknown at the last review.
+    pub const fn forecast(&self) -> Option<Forecast> {
+        self.forecast
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::WallTime;
+
+    use super::*;
+    use crate::forecast::tests::saturated_load;
+    use crate::layout_owners::tests::{consolidated_master, node_info};
+    use crate::{Command, Master};
+
+    /// Simulates a minute, and returns each layout change with its second. `load` gives a node's report at a second.
+    fn layout_changes(
+        mut master: Master,
+        load: fn(u64, u32) -> Option<NodeLoad>,
+    ) -> Vec<(u64, &'static str)> {
+        let (mut planner, mut steps) = (LayoutPlanner::default(), Vec::new());
+        for second in (0..60).step_by(2) {
+            let now = Time(second * 1_000_000);
+            for (id, load) in (1..=4).filter_map(|id| Some((id, load(second, id)?))) {
+                planner.record_load(now, NodeId(id.into()), load);
+            }
+            if let Some(step) = planner.next_layout(now, &master, true) {
+                master.apply(&Command::Arrange(step), WallTime(0)).unwrap();
+                steps.push((second, step.name()));
+            }
+        }
+        steps
+    }
+
+    #[test]
+    fn steady_load_spreads_the_slots_once() {
+        let steady = |_, id| Some(saturated_load(id, 4));
+        assert_eq!(layout_changes(consolidated_master(3, 4), steady), [(6, "outgrown")]);
+    }
+
+    #[test]
+    fn load_spikes_and_silent_nodes_do_not_spread_slots() {
+        let bursts = |second, id| Some(saturated_load(id, if second % 8 == 0 { 1 } else { 4 }));
+        assert_eq!(layout_changes(consolidated_master(3, 4), bursts), []);
+        let third_is_silent = |second, id| (id != 3 || second == 0).then(|| saturated_load(id, 4));
+        assert_eq!(layout_changes(consolidated_master(3, 4), third_is_silent), []);
+    }
+
+    #[test]
+    fn adding_a_node_does_not_spread_slots() {
+        let mut master = consolidated_master(3, 4);
+        master.apply(&Command::AddNode(node_info(4)), WallTime(0)).unwrap();
+        assert_eq!(layout_changes(master, |_, id| Some(saturated_load(id, 1))), []);
+    }
+}

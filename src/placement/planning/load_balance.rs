@@ -1,0 +1,117 @@
+//! Balances command load off the busiest node: by moving a leader, which copies nothing, or else hot slots.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use sunstar_base::{Micros, NodeId};
+
+use super::plan_input::{NodeHealth, PlanInput, Proposal};
+use super::split;
+use crate::{Action, GroupInfo};
+
+/// The least load that a step must take off the busiest node, in percent and in commands per second.
+const LOAD_DROP_PERCENT_MIN: u64 = 20;
+const RATE_DROP_MIN: u64 = 500;
+
+/// The core utilization that a node must reach before its hot slots are moved.
+const BUSY_CORE_PERCENT: u64 = 50;
+/// Limits the total size of the hot slots moved in one step to their group's size divided by this number.
+const HOT_SLOT_BYTES_DIVISOR: u64 = 8;
+
+/// How long a load imbalance must persist. It is longer than for memory, because load fluctuates more.
+const LOAD_STEP_DELAY: Micros = Micros::from_secs(30);
+
+/// The commands per second of the groups that each node is the preferred leader of.
+struct LeaderLoads<'a> {
+    plan_input: &'a PlanInput<'a>,
+    rate_by_node: BTreeMap<NodeId, u64>,
+    busiest_node: NodeId,
+}
+
+/// Proposes a step that clearly reduces the busiest node's load, if there is one.
+pub(super) fn balance_load(input: &PlanInput<'_>) -> Option<Proposal> {
+    let mut rate_by_node: BTreeMap<_, _> =
+        input.candidates().into_iter().map(|node| (node, 0)).collect();
+    for group in &input.map.groups {
+        rate_by_node
+            .entry(group.preferred_leader)
+            .and_modify(|sum| *sum += load_rate(input, group));
+    }
+    let (&busiest, &most) = rate_by_node.iter().max_by_key(|(_, sum)| **sum)?;
+    let is_led =
+        |it: &&GroupInfo| it.preferred_leader == busiest && !input.policy.skips_balancing(it.id);
+    let groups: Vec<_> = input.map.groups.iter().filter(is_led).collect();
+    let loads = LeaderLoads { plan_input: input, rate_by_node, busiest_node: busiest };
+    let (what, action) = loads.change_leader(&groups).or_else(|| loads.move_hot_slots(&groups))?;
+    let reason = format!("{busiest} leads {most} commands a second: {what}");
+    Some(Proposal { reason, action, delay: LOAD_STEP_DELAY })
+}
+
+fn load_rate(input: &PlanInput<'_>, group: &GroupInfo) -> u64 {
+    input.group_usage.get(&group.id).map_or(0, |usage| usage.command_rate())
+}
+
+impl LeaderLoads<'_> {
+    /// Returns how much the peak load drops if `commands` per second move to `to`, unless the drop is too small.
+    fn peak_reduction(&self, commands: u64, to: NodeId) -> Option<u64> {
+        let most = self.rate_by_node[&self.busiest_node];
+        let gain = commands.min(most.checked_sub(self.rate_by_node.get(&to)? + commands)?);
+        (gain >= RATE_DROP_MIN && gain * 100 >= most * LOAD_DROP_PERCENT_MIN).then_some(gain)
+    }
+
+    fn change_leader(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
+        let input = self.plan_input;
+        let choices = groups.iter().filter(|it| !input.map.has_lanes(it.id)).flat_map(|&group| {
+            let has_led =
+                move |node| input.past_placements(group.id).any(|it| it.preferred_leader == node);
+            input.policy.electable_members(&group.members).into_iter().filter_map(move |to| {
+                let gain =
+                    self.peak_reduction(load_rate(input, group), to).filter(|_| !has_led(to))?;
+                Some((gain, group.id, to))
+            })
+        });
+        let (_, group, to) = choices.max()?;
+        Some((format!("have {to} lead {group}"), Action::SetLeader(group, to)))
+    }
+
+    fn move_hot_slots(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
+        let input = self.plan_input;
+        let NodeHealth::Up(_, state) = input.health[&self.busiest_node] else { return None };
+        let from = groups.iter().max_by_key(|group| load_rate(input, group))?.id;
+        // Move hot slots only to groups that already own slots, because `Forecast` decides whether to use more groups.
+        let may_shift = |group| {
+            split::may_move_slots(input.map, input.policy, group) && !input.map.has_lanes(group)
+        };
+        let may_take = |it: &&GroupInfo| input.slot_counts.contains_key(&it.id) && may_shift(it.id);
+        let owners = input.map.groups.iter().filter(may_take);
+        let (least, to) = owners
+            .filter_map(|it| Some((self.rate_by_node.get(&it.preferred_leader)?, it)))
+            .min_by_key(|it| it.0)?;
+        let (mut parts, given) =
+            (input.group_usage.get(&from)?.parts.clone(), input.recently_moved_from(Some(to.id)));
+        parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
+        parts.sort_by_key(|part| Reverse(part.commands));
+        let (wanted, allowed) = (
+            (self.rate_by_node[&self.busiest_node] - least) / 2,
+            input.footprint(from).bytes / HOT_SLOT_BYTES_DIVISOR,
+        );
+        let (mut moved, mut bytes) = (0, 0);
+        parts.retain(|part| {
+            let fits = part.commands > 0
+                && moved + part.commands <= wanted
+                && bytes + part.bytes <= allowed;
+            if fits {
+                (moved, bytes) = (moved + part.commands, bytes + part.bytes);
+            }
+            fits
+        });
+        let held = input.node_footprints();
+        let has_room =
+            to.members.iter().all(|node| input.stats.fits(*node, held[node].bytes + bytes));
+        let is_allowed = state.busy_percent >= BUSY_CORE_PERCENT && may_shift(from) && has_room;
+        self.peak_reduction(moved, to.preferred_leader).filter(|_| is_allowed)?;
+        let ranges = parts.iter().map(|part| part.run).collect();
+        let what = format!("give the slots of {from} with {moved} of them to {}", to.id);
+        Some((what, Action::MoveSlots { from, to: to.id, ranges }))
+    }
+}

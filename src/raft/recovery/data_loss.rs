@@ -1,0 +1,394 @@
+//! Recovery of a replica that is *in doubt*: its disk may have lost votes or acknowledged entries.
+//!
+//! Raft assumes that persistent state survives. A replica that lost an acknowledged entry may help elect a leader without
+//! it, and one that lost a vote may vote twice. So if a log or snapshot is damaged, or the disk is blank, the host sets
+//! `Stored::doubt`. The replica still accepts entries, so that the leader repairs it, but neither campaigns nor votes. Its
+//! responses are *provisional*: they do not count for commitment, reads, leases, check-quorum, transfer or promotion.
+//!
+//! ```text
+//!   in doubt ──Survey──▶ every other voter, and the leader
+//!            ◀─SurveyResponse── the term, whether that term is reliable, and a leader's last entry
+//!            ◀─entries── until the log has that entry ──▶ recovered
+//! ```
+//!
+//! # Why recovery is safe
+//! *Votes.* A candidate persists its term before it requests votes. So a *survey* of all voters, each certain of
+//! its own term, finds a term at least as high as that of any lost vote. This replica adopts the highest term and
+//! records a vote for itself, so it never votes again in that term or an earlier one. (A candidate outside this
+//! replica's configuration cannot win. Under an earlier configuration, a majority rejects it for lacking the next
+//! change. Creating a later configuration raised the terms of surveyed voters.)
+//!
+//! *Several voters in doubt* must not wait for each other. A voter in doubt is not a candidate, so it has either won with
+//! the lost vote already, or never will. If it has won, a majority has stored that term. So this replica *excuses* such
+//! voters and surveys all others again. Those must be a majority, which overlaps the winner's. This assumes that no vote
+//! stays in the network while both its sender and its receiver lose their disks and are repaired.
+//!
+//! *Entries.* By Leader Completeness, the leader of the term found has every entry that earlier leaders may commit: it was
+//! elected before the loss, or by a majority without this replica. It also has all entries that it sent itself. So its last
+//! entry *at the time of the survey* covers every lost acknowledgement. Its commit index would not, because
+//! acknowledgements may still be in flight. Once the local log has that entry, it has all earlier ones (Log Matching).
+//!
+//! *Responses* count only if they carry the current request ID, because a delayed response may predate the loss.
+//!
+//! *Bootstrap.* If all disks are blank, there is no leader to match. A blank replica recovers once every other
+//! voter reports that it also started blank, or has no term and no entry: then no candidate ever had this replica's
+//! vote. It notifies the others, because an election needs a recovered majority. This applies only to the voters of
+//! the initial configuration: a replica that replays the log may be the sole voter of a later one.
+//!
+//! *A new incarnation.* A reformatted disk is a different server, which never counts in a quorum with its predecessor
+//! (`replacement`) and has been in doubt since it started. So it need not survey every voter once a committed configuration
+//! names its incarnation. In case a host reuses an incarnation for a wiped disk, the replica must still match the leader's
+//! log, and be a non-voter in that configuration. A candidate under an older configuration, in which this replica voted,
+//! lacks the committed one and is rejected by the replicas that have it.
+//!
+//! # A loss that the host did not report
+//! A disk can be rolled back to an earlier copy without any sign of damage. But a heartbeat commits only entries
+//! that its receiver has acknowledged. A follower that lacks one of those enters doubt by itself, and the host
+//! persists that (`Raft::take_noticed_loss`). This limits the harm but does not replace `Stored::doubt`, because
+//! the replica may have voted before the heartbeat arrived.
+//!
+//! # Cost
+//! A group with too many voters in doubt has no leader, and a survey waits for a dead voter until it is removed. Both cases
+//! need an operator. Bootstrap needs all voters once, unless the host knows that the group is new and sets no doubt.
+//!
+//! Source: "Protocol-Aware Recovery for Consensus-Based Storage" (FAST '18), whose faulty replicas
+//! do not vote either; the survey is this library's own.
+
+use std::mem::take;
+
+use sunstar_base::{Index, NodeId, Term, Time};
+
+use crate::state::{CatchUpTarget, NEVER, Raft, Recovery, RequestIdSource, Role, quorum};
+use crate::types::{Bug, Doubt, MessageBody, Output, Standing};
+
+impl Raft {
+    /// Returns which data this replica may have lost, or `None` once it has recovered.
+    pub fn doubt(&self) -> Option<Doubt> {
+        self.recovery.as_ref().map(|state| state.possible_loss)
+    }
+
+    pub(crate) fn begin_recovery(&mut self, now: Time, doubt: Doubt) {
+        let random_id = self.random.u64(1..);
+        let request = self.id_source.as_ref().map_or(random_id, RequestIdSource::recovery_query_id);
+        let needs_new_id =
+            self.id_source.is_some() && !self.config.has_bug(Bug::SurveyKeepsItsNumber);
+        let first =
+            (self.log.base_index() == Index::ZERO).then(|| self.membership.at_index(Index::ZERO));
+        let initial_voters = first.map(|first| first.voters.clone()).unwrap_or_default();
+        self.recovery =
+            Some(Recovery { needs_new_id, initial_voters, ..Recovery::new(now, doubt, request) });
+    }
+
+    /// Starts recovery because the log lacks entries that this replica has acknowledged to the leader.
+    pub(crate) fn handle_lost_entries(&mut self, now: Time) {
+        if !self.may_have_lost_data() && !self.config.has_bug(Bug::LossGoesUnnoticed) {
+            self.begin_recovery(now, Doubt::Votes);
+            self.recovery.as_mut().expect("just begun").is_loss_unreported = true;
+        }
+    }
+
+    /// Returns, once, a data loss that this replica detected itself: its log lacks entries that it had acknowledged.
+    ///
+    /// Call this with each output, and store the result as [`Stored::doubt`](super::super::Stored::doubt) after that output's
+    /// writes. Otherwise a restart during the repair lets the replica vote by a log that is too short.
+    #[inline]
+    pub fn take_noticed_loss(&mut self) -> Option<Doubt> {
+        let state = self.recovery.as_mut()?;
+        take(&mut state.is_loss_unreported).then_some(state.possible_loss)
+    }
+
+    /// Whether this replica may have lost data, and so must count in no quorum.
+    pub(crate) fn may_have_lost_data(&self) -> bool {
+        self.recovery.is_some()
+    }
+
+    /// Returns when a replica that may have lost data next queries its peers' terms (`Survey`).
+    pub(crate) fn recovery_query_deadline(&self) -> Time {
+        let Some(state) = &self.recovery else { return NEVER };
+        // A joining replica knows no peer to ask until a leader contacts it.
+        let knows_any = self.leader().is_some() || !self.configuration().voters.is_empty();
+        if knows_any { state.retry_at } else { NEVER }
+    }
+
+    /// Sends a recovery query (`Survey`) to each peer whose response is still needed, if the retry timer has expired.
+    pub(crate) fn send_recovery_queries(&mut self, now: Time, output: &mut Output) {
+        let next = now + self.config.election_timeout;
+        let Some(state) = self.recovery.as_mut().filter(|it| it.retry_at <= now) else { return };
+        state.retry_at = next;
+        self.discover_leader(now, output);
+        let Some(state) = &self.recovery else { return };
+        let is_pending = |voter: &NodeId| !state.is_done_with_voter(*voter);
+        let voters = self.membership.current().other_voters(self.config.node);
+        let pending: Vec<NodeId> = voters.filter(is_pending).collect();
+        let leader =
+            self.leader().filter(|leader| !self.has_catch_up_target() && !pending.contains(leader));
+        for peer in pending.into_iter().chain(leader) {
+            self.send_recovery_query(peer, output);
+        }
+    }
+
+    /// Queries a new leader's last entry, and ends the recovery from data loss once that is safe. Runs after every step.
+    pub(crate) fn advance_recovery(&mut self, now: Time, output: &mut Output) {
+        self.restart_recovery_query(now);
+        let (leader, term, has_target) =
+            (self.leader(), self.hard_state.term, self.has_catch_up_target());
+        let Some(state) = &mut self.recovery else { return };
+        if let Some(leader) = leader.filter(|_| !has_target && state.leader_query_term < term) {
+            state.leader_query_term = term;
+            self.send_recovery_query(leader, output);
+        }
+        if self.is_bootstrapping() {
+            self.end_recovery(now, output);
+            self.tell_certain(output);
+            self.campaign_if_preferred(now, output);
+        } else if (self.is_term_recovered() || self.is_new_incarnation())
+            && let Some(matched) = self.caught_up_index()
+        {
+            self.end_recovery(now, output);
+            if let Some(leader) = self.leader() {
+                self.send_append_ack(leader, matched, output);
+            }
+        } else {
+            self.skip_lost_term_voters(now);
+        }
+    }
+
+    /// Restarts the query for peers' terms, skipping voters that lost their own term if only they block recovery.
+    /// Earlier responses are discarded, because they may predate an election that a skipped voter won before it lost
+    /// its disk.
+    fn skip_lost_term_voters(&mut self, now: Time) {
+        let Some(state) = &self.recovery else { return };
+        if self.has_catch_up_target()
+            && !self.is_term_recovered()
+            && self.has_voter_terms_except(&state.lost_term_voters)
+        {
+            let state = self.recovery.as_mut().expect("seen above");
+            state.skipped_voters.clone_from(&state.lost_term_voters);
+            state.intact_term_voters.clear();
+            state.request_id = state.request_id.wrapping_add(1).max(UNSOLICITED_ID + 1);
+            (state.catch_up_target, state.retry_at) = (None, now);
+        }
+    }
+
+    /// Whether a quorum has reported that its stored terms are intact, and every remaining peer voter is in `exceptions`.
+    fn has_voter_terms_except(&self, exceptions: &[NodeId]) -> bool {
+        let Some(Recovery { intact_term_voters: intact, .. }) = &self.recovery else {
+            return true;
+        };
+        let members = self.membership.current();
+        members
+            .other_voters(self.config.node)
+            .all(|voter| intact.contains(&voter) || exceptions.contains(&voter))
+            && quorum::quorum_value(members, |voter| intact.contains(&voter)) == Some(true)
+    }
+
+    /// Restarts the query for peers' terms once a leader is known, with a request ID derived from the leader's messages.
+    fn restart_recovery_query(&mut self, now: Time) {
+        let Some(id_source) = self.id_source.as_ref().filter(|_| self.leader().is_some()) else {
+            return;
+        };
+        if let Some(state) = self.recovery.as_mut().filter(|state| state.needs_new_id) {
+            // Keep the voters that reported an empty disk: an initial voter that missed the first election needs them.
+            let (initial_voters, blank_disk_voters) =
+                (take(&mut state.initial_voters), take(&mut state.blank_disk_voters));
+            let fresh = Recovery::new(now, state.possible_loss, id_source.recovery_query_id());
+            let is_loss_unreported = state.is_loss_unreported;
+            *state = Recovery { is_loss_unreported, initial_voters, blank_disk_voters, ..fresh };
+        }
+    }
+
+    /// Resends a recovery query (`Survey`) that the reset of the connection to `peer` may have lost.
+    pub(crate) fn requery_after_reset(&mut self, peer: NodeId, output: &mut Output) {
+        if let Some(state) = &mut self.recovery {
+            state.peers_queried_back.retain(|queried| *queried != peer);
+        }
+        self.resend_recovery_query(peer, output);
+    }
+
+    /// Sends a recovery query (`Survey`) to a peer whose own query shows that it has become reachable.
+    fn send_reciprocal_query(&mut self, peer: NodeId, output: &mut Output) {
+        let is_pending = self.unheard().any(|voter| voter == peer);
+        if let Some(state) =
+            self.recovery.as_mut().filter(|it| !it.peers_queried_back.contains(&peer))
+            && is_pending
+        {
+            state.peers_queried_back.push(peer);
+            self.send_recovery_query(peer, output);
+        }
+    }
+
+    fn resend_recovery_query(&mut self, peer: NodeId, output: &mut Output) {
+        let voter = self.membership.current().is_voter(peer);
+        let is_pending =
+            self.recovery.as_ref().is_some_and(|it| voter && !it.is_done_with_voter(peer));
+        let needs_target = self.leader() == Some(peer) && !self.has_catch_up_target();
+        if self.may_have_lost_data() && (is_pending || needs_target) {
+            self.send_recovery_query(peer, output);
+        }
+    }
+
+    /// Reports this replica's term and log to a peer that may have lost data. The response waits until both are durable.
+    pub(crate) fn answer_recovery_query(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        output: &mut Output,
+    ) {
+        let is_leader = matches!(self.role, Role::Leader(_));
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(peer) = leader.peer_mut(from)
+        {
+            // Mark the follower as recovering, so that even an idle group keeps sending heartbeats until it is repaired.
+            peer.quorum_excluded = true;
+        }
+        let last = (self.log.last_term(), self.log.last_index());
+        let (certain, blank) = match self.doubt() {
+            None => (true, self.hard_state.term == Term(0) && last.1 == Index::ZERO),
+            Some(Doubt::Entries) => (true, false),
+            Some(Doubt::Votes) => (false, false),
+            Some(Doubt::Blank) => (false, true),
+        };
+        let standing = Standing { certain, blank, last: is_leader.then_some(last) };
+        let body = MessageBody::SurveyResponse { request, standing };
+        output.messages_after_durable.push(self.build_message(from, body));
+        self.send_reciprocal_query(from, output);
+    }
+
+    /// Records a response to this replica's recovery query. `term` is the sender's, already adopted if higher.
+    pub(crate) fn handle_recovery_response(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        term: Term,
+        request: u64,
+        standing: Standing,
+        output: &mut Output,
+    ) {
+        if request == UNSOLICITED_ID {
+            // Ignore an unsolicited response, but resend the recovery query, which its sender may have missed.
+            self.resend_recovery_query(from, output);
+            return self.campaign_if_preferred(now, output);
+        }
+        let any = self.config.has_bug(Bug::AnySurveyCounts);
+        let current = self.hard_state.term;
+        let Some(state) = self.recovery.as_mut().filter(|it| any || it.request_id == request)
+        else {
+            return;
+        };
+        state.record_response(from, standing);
+        if let Some((last_term, index)) = standing.last.filter(|_| term == current)
+            && !state.needs_new_id
+        {
+            state.catch_up_target =
+                Some(CatchUpTarget { leader_term: term, term: last_term, index });
+        }
+    }
+
+    fn send_recovery_query(&mut self, to: NodeId, output: &mut Output) {
+        let Some(state) = &self.recovery else { return };
+        let body = MessageBody::Survey { request: state.request_id };
+        match state.possible_loss {
+            Doubt::Entries => self.send_to_leader(to, body, output),
+            // Do not wait for the disk: the stored restart counter was lost too, so no write makes the ID unique.
+            Doubt::Votes | Doubt::Blank => self.send(to, body, output),
+        }
+    }
+
+    /// Returns whether the current term's leader has reported its last entry, which recovery must reach.
+    fn has_catch_up_target(&self) -> bool {
+        let target = self.recovery.as_ref().and_then(|state| state.catch_up_target);
+        target.is_some_and(|target| target.leader_term == self.hard_state.term)
+    }
+
+    /// Whether this replica's term is at least as high as any in which it may have voted.
+    fn is_term_recovered(&self) -> bool {
+        let Some(state) = &self.recovery else { return true };
+        let mut voters = self.membership.current().other_voters(self.config.node);
+        voters.all(|voter| state.is_done_with_voter(voter))
+            || self.has_voter_terms_except(&state.skipped_voters)
+            || self.config.has_bug(Bug::DoubtNeedsNoSurvey)
+    }
+
+    /// Whether this empty replica's disk ID is committed as a new learner, which proves that it has never voted.
+    fn is_new_incarnation(&self) -> bool {
+        let (own_id, incarnation) = (self.config.node, self.config.incarnation);
+        let members = self.membership.current();
+        self.doubt() == Some(Doubt::Blank)
+            && self.is_configuration_committed()
+            && incarnation.is_some()
+            && members.incarnation_of(own_id) == incarnation
+            && (!members.is_voter(own_id) || self.config.has_bug(Bug::NamedReplicaIsCertain))
+    }
+
+    /// Returns the index that the leader reported as its last, once the local log has that entry.
+    fn caught_up_index(&self) -> Option<Index> {
+        let target = self.recovery.as_ref()?.catch_up_target?;
+        let has_entry =
+            target.index <= self.log.commit_index() || self.log.matches(target.index, target.term);
+        Some(target.index).filter(|_| has_entry && self.has_catch_up_target())
+    }
+
+    /// Whether all initial voters started with empty disks, so none holds a vote or acknowledgement from this replica.
+    fn is_bootstrapping(&self) -> bool {
+        let Some(state) = &self.recovery else { return false };
+        let (own_id, members) = (self.config.node, self.membership.current());
+        let is_blank = |voter: NodeId| voter == own_id || state.blank_disk_voters.contains(&voter);
+        let initial = &state.initial_voters;
+        // A sole initial voter has no peer to ask, but a non-zero term shows that the group already exists.
+        let is_new_group = initial.contains(&own_id)
+            && initial.iter().copied().all(is_blank)
+            && (initial.len() > 1 || self.hard_state.term == Term(0));
+        state.possible_loss == Doubt::Blank
+            && (is_new_group || self.config.has_bug(Bug::PastConfigurationIsAFirstStart))
+            && members.is_voter(own_id)
+            && members.other_voters(own_id).all(is_blank)
+    }
+
+    /// Returns the voters whose responses this replica still needs to recover from data loss.
+    pub fn unheard(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let voters = self.membership.current().other_voters(self.config.node);
+        voters.filter(|voter| {
+            let responded = |state: &Recovery| {
+                state.is_done_with_voter(*voter) || state.blank_disk_voters.contains(voter)
+            };
+            self.recovery.as_ref().is_some_and(|state| !responded(state))
+        })
+    }
+
+    /// Announces to the voters of a new group that this replica can vote, so that the preferred leader campaigns at once.
+    /// The host calls this if it starts such a replica without `Stored::doubt`; otherwise it happens automatically.
+    pub fn tell_certain(&self, output: &mut Output) {
+        for voter in self.membership.current().other_voters(self.config.node) {
+            let standing = Standing { certain: true, blank: true, last: None };
+            let body = MessageBody::SurveyResponse { request: UNSOLICITED_ID, standing };
+            output.messages_after_durable.push(self.build_message(voter, body));
+        }
+    }
+
+    /// Makes the preferred leader of a new group campaign without a timeout, since there is no leader to disrupt.
+    fn campaign_if_preferred(&mut self, now: Time, output: &mut Output) {
+        let preferred = self.config.preferred_leader == Some(self.config.node);
+        if preferred && self.hard_state.term == Term(0) {
+            self.campaign(now, output);
+        }
+    }
+
+    /// Ends the recovery from data loss, so that this replica votes and counts in quorums again.
+    fn end_recovery(&mut self, now: Time, output: &mut Output) {
+        let Some(Recovery { possible_loss, .. }) = self.recovery.take() else { return };
+        assert!(matches!(self.role, Role::Follower(_)), "a {:?} was in doubt", self.role());
+        if possible_loss != Doubt::Entries {
+            if self.hard_state.term > Term(0) {
+                // Rule: the current term's vote counts as spent. Otherwise a lost vote could be cast a second time.
+                self.hard_state.vote = self.hard_state.vote.or(Some(self.config.node));
+            }
+            // The hard state is persisted even in term 0, to record that the disk is no longer blank.
+            output.hard_state = Some(self.hard_state);
+        }
+        output.doubt_ended = true;
+        self.extend_election_timer(now);
+    }
+}
+
+/// The request ID of the unsolicited `SurveyResponse` with which a new group's voter announces that it can vote.
+const UNSOLICITED_ID: u64 = 0;

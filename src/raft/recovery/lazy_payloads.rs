@@ -1,0 +1,62 @@
+//! Entries whose payloads stay on the host's disk after a restart, until they are applied.
+//!
+//! ```text
+//!   ──── applied ────┤── loaded ──┤── unloaded ──┤── appended since the start ──┤
+//! ```
+//!
+//! A replica needs the positions of all its entries to vote and to match a leader's log, but a payload only to apply or
+//! send it. So a host with a long log starts the replica with placeholders, and loads the payloads in order. No
+//! placeholder is ever handed out: applying waits, and a follower gets its entries as in `old_entries`.
+
+use std::ops::RangeInclusive;
+
+use sunstar_base::{Index, Term};
+
+use crate::state::Raft;
+use crate::types::{Entry, Output};
+
+impl Raft {
+    /// Declares that the stored entries from `first` on have placeholder payloads, whose real sizes are `lengths`.
+    /// Call this before the first step. Configuration entries must still have their real payloads.
+    ///
+    /// The host then calls [`Self::load`], answers `Output::entries_wanted`, and calls [`Self::snapshot_offered`].
+    /// [`Self::entry`] and [`Self::entries_between`] show the placeholders until they are loaded.
+    ///
+    /// # Panics
+    /// If `lengths` does not end with the log, or `first` is committed.
+    pub fn leave_on_disk(&mut self, first: Index, lengths: &[usize]) {
+        self.log.mark_payloads_on_disk(first, lengths);
+    }
+
+    /// Returns the index range of the entries whose payloads have yet to be loaded from disk.
+    pub fn unloaded(&self) -> Option<RangeInclusive<Index>> {
+        self.log.unloaded_range()
+    }
+
+    /// Returns the approximate size of the entries between `index` and the first entry whose payload is on disk.
+    pub fn bytes_loaded_after(&self, index: Index) -> usize {
+        self.log.bytes_loaded_after(index)
+    }
+
+    /// Replaces placeholders with entries read from disk, in order. Ignores any entry that is not the next to load.
+    ///
+    /// # Panics
+    /// If a payload's length differs from that passed to [`Self::leave_on_disk`].
+    pub fn load(&mut self, entries: Vec<Entry>, output: &mut Output) {
+        for entry in entries {
+            self.log.load_payload(entry);
+        }
+        self.log.emit_committed(self.config.apply_bytes_max, output);
+    }
+
+    /// Reports the last entry of a snapshot that the leader offers. Call this before [`Self::wants_snapshot`].
+    ///
+    /// Installing a snapshot writes the entries after it anew, which cannot be done with placeholders. But a log that has
+    /// the snapshot's last entry needs no snapshot: it commits that entry instead.
+    pub fn snapshot_offered(&mut self, index: Index, term: Term, output: &mut Output) {
+        if self.unloaded().is_some() && self.wants_snapshot(index) && self.log.matches(index, term)
+        {
+            self.commit_to(index, output);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The source of request IDs that differ across restarts. `recovery/request_ids.rs` has the protocol.
+
+use sunstar_base::{NodeId, Time};
+
+use super::Log;
+use crate::types::{HardState, Message, MessageBody};
+
+/// The state from which a replica derives request IDs that differ from those before its restart.
+#[derive(Debug)]
+pub(crate) struct RequestIdSource {
+    /// The seed of request IDs: a hash of the replica's initial state and of the leaders' messages since its start.
+    pub(crate) state_hash: u64,
+    /// Whether the first ID of forwarded proposals and reads has been chosen.
+    pub(crate) is_initialized: bool,
+    /// Delays requests until a changed hard state is durable, so that a restart cannot reuse their IDs.
+    pub(crate) request_gate: Option<RequestGate>,
+}
+
+/// Holds back requests while a restart could still reuse their IDs, because the stored hard state is unchanged.
+#[derive(Debug)]
+pub(crate) struct RequestGate {
+    pub(crate) initial_hard_state: HardState,
+    /// The ID of the self-addressed message which signals that a new hard state is durable.
+    pub(crate) sync_id: u64,
+    /// Requests that wait for the disk, oldest first.
+    pub(crate) held_requests: Vec<Message>,
+}
+
+impl RequestIdSource {
+    /// Creates the ID source from a starting replica's seed, start time and persistent state.
+    pub(crate) fn new(now: Time, seed: u64, initial_hard_state: HardState, log: &Log) -> Self {
+        let state_hash = hash_words([
+            seed,
+            now.0,
+            initial_hard_state.term.0,
+            initial_hard_state.vote.map_or(0, |vote| vote.0),
+            log.last_term().0,
+            log.last_index().0,
+        ]);
+        let request_gate = Some(RequestGate {
+            initial_hard_state,
+            sync_id: state_hash,
+            held_requests: Vec::new(),
+        });
+        Self { state_hash, is_initialized: false, request_gate }
+    }
+
+    /// Mixes the term and log position of a leader's message into `state_hash`.
+    pub(crate) fn observe_message(&mut self, now: Time, message: &Message) {
+        let (commit_index, progress) = match message.body {
+            MessageBody::Append { commit_index, previous_index, .. } => {
+                (commit_index, previous_index.0)
+            }
+            MessageBody::Heartbeat { commit_index, round } => (commit_index, round),
+            _ => return,
+        };
+        self.state_hash =
+            hash_words([self.state_hash, now.0, message.term.0, commit_index.0, progress]);
+    }
+
+    /// Returns a request ID for a recovery query (`Survey`); never 0.
+    pub(crate) fn recovery_query_id(&self) -> u64 {
+        self.state_hash.max(1)
+    }
+}
+
+/// Whether a stored vote is a reserved ID that counts restarts, rather than a vote for a node.
+pub(crate) fn is_restart_marker(vote: NodeId) -> bool {
+    vote.0 >> u32::BITS == FIRST_RESTART_MARKER.0 >> u32::BITS
+}
+
+pub(crate) fn next_restart_marker(vote: Option<NodeId>) -> NodeId {
+    let next = vote.filter(|&vote| is_restart_marker(vote)).map(|mark| NodeId(mark.0 - 1));
+    next.filter(|&next| is_restart_marker(next)).unwrap_or(FIRST_RESTART_MARKER)
+}
+
+/// Hashes 64-bit integers with the `SplitMix64` mixing function.
+pub(crate) fn hash_words<const N: usize>(words: [u64; N]) -> u64 {
+    words.into_iter().fold(0, |hash, word| {
+        let hash = (hash ^ word).wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let hash = (hash ^ (hash >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        hash ^ (hash >> 31)
+    })
+}
+
+/// The first of the reserved vote values that count restarts. The upper half spells "LIFE" and fits a signed integer. The
+/// lower half counts down, so that a host which truncates the value does not read back a small node ID.
+const FIRST_RESTART_MARKER: NodeId = NodeId(0x4C49_4645_FFFF_FFFF);

@@ -1,0 +1,46 @@
+//! Admission control, which bounds a replica's memory and its use of reserved disk space.
+
+use sunstar_base::NodeId;
+use sunstar_raft::hosting::Fitness;
+
+use super::lane::Lane;
+use super::replica::Replica;
+use crate::protocol::context::Context;
+
+impl Replica {
+    /// Returns the load level that decides which messages a lane accepts from its leader.
+    pub(super) fn load_level(&self, context: &Context, lane: &Lane) -> Fitness {
+        // Throttle only lanes with unmerged committed entries, because the lane that the merge waits for must progress.
+        let is_ahead =
+            || self.merge.point(lane.log).is_some_and(|it| it.index < lane.raft.commit_index());
+        let is_saturated =
+            self.merge.admit(lane.log, 0).is_err() && is_ahead() || self.is_sync_overdue(context);
+        context.journal.load_level().max(if is_saturated {
+            Fitness::Saturated
+        } else {
+            Fitness::Fit
+        })
+    }
+
+    /// Whether this member may propose or forward an entry of this size.
+    pub(super) fn has_capacity(&self, context: &Context, lane: &Lane, bytes: usize) -> bool {
+        context.journal.has_capacity()
+            && self.merge.admit(lane.log, bytes).is_ok()
+            && !self.is_sync_overdue(context)
+    }
+
+    /// Whether an on-disk machine's sync is overdue. The log since its last sync is held in memory.
+    pub(super) fn is_sync_overdue(&self, context: &Context) -> bool {
+        self.snapshots.is_overdue(context) && self.machine.stored().is_some()
+    }
+
+    /// Whether commands are rejected because this host's disk is full, or no majority has disk space.
+    pub(super) fn lacks_space(&self, context: &Context) -> bool {
+        let voters = &self.lanes[0].raft.configuration().voters;
+        let is_full = |node: NodeId| context.peers.health(node).is_some_and(|it| it.is_full);
+        let with_space =
+            voters.iter().filter(|&&node| self.can_reach(context, node) && !is_full(node));
+        context.journal.is_full()
+            || voters.iter().copied().any(is_full) && 2 * with_space.count() <= voters.len()
+    }
+}

@@ -1,0 +1,44 @@
+//! Delays a lane's first election until every founding voter can vote.
+//!
+//! A founder starts as if it may have lost data, until all others confirm that they are blank too, which they do only
+//! in term 0. A founder that is still unconfirmed later looks like one that lost its disk, and needs a leader to repair
+//! it. So no founder campaigns in term 0 until all have announced that they can vote.
+
+use sunstar_base::{Micros, Term, Time};
+use sunstar_raft::{Doubt, Message, MessageBody};
+
+use super::lane::Lane;
+use crate::protocol::context::Context;
+use crate::protocol::deadline::NEVER;
+
+impl Lane {
+    /// Marks the sender as ready to vote if `message` says so. A founder announces that only once it is durable.
+    pub(super) fn record_ready_founder(&mut self, message: &Message) {
+        if matches!(message.body, MessageBody::SurveyResponse { standing, .. } if standing.certain)
+        {
+            self.unready_founders.retain(|&node| node != message.from);
+        }
+    }
+
+    /// Allows or forbids Raft to start an election.
+    pub(super) fn update_campaign_ban(&mut self) {
+        let awaits_founders = self.raft.term() == Term::ZERO && !self.unready_founders.is_empty();
+        self.raft.bar(self.is_stopping || awaits_founders);
+    }
+
+    /// Periodically announces that this founder can vote, because others may have missed the message or restarted.
+    ///
+    /// A founder that lost its disk after another lane had started announces too, because only a leader can repair it.
+    /// Raft itself ignores these unsolicited responses.
+    pub(super) fn announce_ready(&mut self, context: &Context) {
+        if self.next_ready_announcement() <= context.now {
+            self.announce_at = context.now + Micros(2 * context.heartbeat_interval.0);
+            self.raft.tell_certain(&mut self.output);
+        }
+    }
+
+    pub(super) fn next_ready_announcement(&self) -> Time {
+        let is_ready = self.raft.term() == Term::ZERO && self.raft.doubt() != Some(Doubt::Blank);
+        if is_ready { self.announce_at } else { NEVER }
+    }
+}

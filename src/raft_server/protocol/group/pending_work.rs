@@ -1,0 +1,64 @@
+//! A group's pending requests and background jobs.
+
+use std::rc::Rc;
+
+use sunstar_base::GroupId;
+
+use super::commands::CommandQueue;
+use super::reads::PendingReads;
+use crate::parts::Record;
+use crate::protocol::context::Context;
+use crate::protocol::jobs::{CancelToken, Job};
+use crate::protocol::journal::AfterWrite;
+use crate::protocol::machine::Machine;
+use crate::protocol::snapshot::SnapshotHeader;
+
+/// A group's pending commands, reads and jobs, which persist across its lifecycle stages.
+pub(super) struct Backlog {
+    pub id: GroupId,
+    pub commands: CommandQueue,
+    pub reads: PendingReads,
+    /// The number of jobs and log flushes in flight.
+    pub io_in_flight: usize,
+    /// Each job's `CancelToken` holds a weak reference to this value, so replacing it cancels the jobs.
+    pub cancel_guard: Rc<()>,
+}
+
+impl Backlog {
+    pub(super) fn begin_job(
+        &mut self,
+        context: &mut Context,
+        job: impl FnOnce(CancelToken) -> Job,
+    ) {
+        self.io_in_flight += 1;
+        context.jobs.push((self.id, job(CancelToken(Rc::downgrade(&self.cancel_guard)))));
+    }
+
+    /// Starts loading the group's stored data, restoring `machine` if one is given.
+    pub(super) fn start_load(&mut self, context: &mut Context, machine: Option<Rc<dyn Machine>>) {
+        let machine = machine.map(|machine| (machine, context.new_snapshot_id()));
+        self.begin_job(context, |wanted| Job::Load(machine, wanted));
+    }
+
+    /// Begins to store a snapshot without records.
+    pub(super) fn save_empty_snapshot(&mut self, context: &mut Context, header: SnapshotHeader) {
+        self.begin_job(context, |wanted| {
+            Job::Save(Box::new(header), Box::new(std::iter::empty()), wanted)
+        });
+    }
+
+    pub(super) fn remove_logs(&self, context: &mut Context, lanes: u16) {
+        for lane in 0..lanes {
+            context.journal.stage(self.id.with_lane(lane), Record::Remove);
+        }
+    }
+
+    pub(super) fn flush_log(&mut self, context: &mut Context) {
+        self.io_in_flight += 1;
+        context.journal.when_durable(self.id, AfterWrite::Flushed);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.commands.bytes() + self.reads.bytes() == 0
+    }
+}

@@ -1,0 +1,185 @@
+//! A snapshot as a sequence of chunks: a header, then the state machine's records. Format: `schema/raft-server.md`.
+//!
+//! Storage and transfers pass chunks on without reading them. So no more than a chunk and a record of a snapshot need
+//! be in memory at a time.
+
+use std::borrow::Cow;
+
+use sunstar_merge::Cut;
+use sunstar_raft::Configuration;
+
+use super::codec::{Malformed, PutFields, Reader, VERSION, length_u32};
+use super::roster::{FoundingRecord, Roster};
+use crate::api::error::Reason;
+use crate::parts::CHUNK_BYTES_MAX;
+
+/// A flag in a record fragment's length, set if the next fragment continues the record.
+const CONTINUED_FLAG: u32 = 1 << 31;
+const FRAGMENT_HEADER_BYTES: usize = 4;
+
+/// The header version that has a `contents` field. Older hosts reject it rather than misread the snapshot.
+const VERSION_WITH_BODY_KIND: u8 = 2;
+
+/// A snapshot's first chunk: the group's metadata, such as its members, at one position in the merged order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SnapshotHeader {
+    pub founding: FoundingRecord,
+    pub roster: Roster,
+    /// The number of commands applied.
+    pub commands: u64,
+    pub cut: Cut,
+    pub contents: BodyKind,
+}
+
+/// The kind of data that follows a snapshot header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BodyKind {
+    /// The state's records. After a restart, an on-disk machine may be `extra_commands` ahead of the header.
+    Records { extra_commands: u64 },
+    /// No records, because an on-disk machine stores the state itself.
+    StoredByMachine,
+    /// No records: this host has no copy of the group, whatever its logs contain (`group::deletion`).
+    Tombstone,
+}
+
+impl BodyKind {
+    /// State records that match the header's position: the only kind of snapshot in format version 1.
+    pub(crate) const PLAIN: Self = Self::Records { extra_commands: 0 };
+}
+
+/// A snapshot that is durable.
+pub(crate) struct StoredSnapshot {
+    pub header: SnapshotHeader,
+    /// The total size of the snapshot's chunks.
+    pub bytes: u64,
+}
+
+impl StoredSnapshot {
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.header.contents == BodyKind::Tombstone
+    }
+}
+
+impl SnapshotHeader {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        self.founding.encode(&mut out);
+        self.roster.encode(&mut out);
+        out.put_u64(self.commands);
+        out.put_bytes(&self.cut.encode());
+        let (kind, extra_commands) = match self.contents {
+            BodyKind::PLAIN => return out,
+            BodyKind::Records { extra_commands } => (0, extra_commands),
+            BodyKind::StoredByMachine => (1, 0),
+            BodyKind::Tombstone => (2, 0),
+        };
+        out[0] = VERSION_WITH_BODY_KIND;
+        out.push(kind);
+        out.put_u64(extra_commands);
+        out
+    }
+
+    /// Returns the number of commands applied to the state in the snapshot's records.
+    pub(crate) fn state_command_count(&self) -> u64 {
+        let BodyKind::Records { extra_commands } = self.contents else { return 0 };
+        self.commands.saturating_add(extra_commands)
+    }
+
+    pub(crate) fn decode(chunk: &[u8]) -> Result<Self, Reason> {
+        Ok(Self::read(&mut Reader(chunk))?)
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let version = reader.u8()?;
+        if !(VERSION..=VERSION_WITH_BODY_KIND).contains(&version) {
+            return Err(Malformed::UnknownVersion(version));
+        }
+        let (founding, roster) = (FoundingRecord::decode(reader)?, Roster::decode(reader)?);
+        let commands = reader.u64()?;
+        let fits = |cut: &Cut| {
+            let mut configurations = cut.lanes.values().map(|point| &point.configuration);
+            cut.lanes.keys().copied().eq(founding.log_ids(cut.newest.base()))
+                && configurations.all(|it| it.is_empty() || Configuration::decode(it).is_ok())
+        };
+        let cut = Cut::decode(reader.read_bytes()?).ok().filter(fits);
+        let contents = match if version == VERSION { (0, 0) } else { (reader.u8()?, reader.u64()?) }
+        {
+            (0, extra_commands) => BodyKind::Records { extra_commands },
+            (1, _) => BodyKind::StoredByMachine,
+            (2, _) => BodyKind::Tombstone,
+            _ => return Err(Malformed::Invalid("kind of contents")),
+        };
+        Ok(Self {
+            cut: cut.ok_or(Malformed::Invalid("cut"))?,
+            founding,
+            roster,
+            commands,
+            contents,
+        })
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct RecordPacker {
+    chunk: Vec<u8>,
+    /// The record being packed, and how many of its bytes are already packed.
+    current_record: Option<(Vec<u8>, usize)>,
+}
+
+impl RecordPacker {
+    /// Adds the next record. The caller must then call [`Self::take_full_chunk`] until it returns `None`.
+    pub(crate) fn push(&mut self, record: Vec<u8>) {
+        assert!(self.current_record.replace((record, 0)).is_none(), "the record before is packed");
+    }
+
+    pub(crate) fn take_full_chunk(&mut self) -> Option<Vec<u8>> {
+        let (record, from) = self.current_record.take()?;
+        let to =
+            record.len().min(from + CHUNK_BYTES_MAX - self.chunk.len() - FRAGMENT_HEADER_BYTES);
+        let is_continued = to < record.len();
+        self.chunk.put_u32(length_u32(to - from) | if is_continued { CONTINUED_FLAG } else { 0 });
+        self.chunk.extend_from_slice(&record[from..to]);
+        self.current_record = is_continued.then_some((record, to));
+        let is_full = self.chunk.len() + FRAGMENT_HEADER_BYTES > CHUNK_BYTES_MAX;
+        is_full.then(|| std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES_MAX)))
+    }
+
+    /// Returns the final, partly filled chunk, or `None` if it is empty.
+    pub(crate) fn finish(self) -> Option<Vec<u8>> {
+        Some(self.chunk).filter(|chunk| !chunk.is_empty())
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct RecordUnpacker {
+    /// The bytes read so far of a record that continues in the next chunk.
+    partial_record: Option<Vec<u8>>,
+}
+
+impl RecordUnpacker {
+    /// Takes the next whole record from the front of `chunk`.
+    pub(crate) fn take_record<'a>(
+        &mut self,
+        chunk: &mut &'a [u8],
+    ) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
+        while !chunk.is_empty() {
+            let mut reader = Reader(chunk);
+            let head = reader.u32()?;
+            let (piece, is_last) =
+                (reader.take((head & !CONTINUED_FLAG) as usize)?, head & CONTINUED_FLAG == 0);
+            *chunk = reader.0;
+            if is_last && self.partial_record.is_none() {
+                return Ok(Some(piece.into()));
+            }
+            self.partial_record.get_or_insert_default().extend_from_slice(piece);
+            if is_last {
+                return Ok(self.partial_record.take().map(Cow::Owned));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn finish(self) -> Result<(), Malformed> {
+        if self.partial_record.is_some() { Err(Malformed::Truncated) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,110 @@
+//! The state of a slot reconciliation after `recover-quorum`: its stage, and the groups' slot inventories.
+
+use sunstar_base::collections::{VecMap, VecSet};
+use sunstar_base::{GroupId, Index, Micros, Time};
+use sunstar_placement::{Master, Reconciliation, ShardMap, SlotRange};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{InventoryReport, SlotAssignment};
+
+use super::torn_transactions::TornTransaction;
+
+/// How long a reconciliation waits for nodes that may have a newer map, and for groups that were
+/// declared lost.
+const ANSWER_TIMEOUT: Micros = Micros::from_secs(5);
+
+/// How often to log the groups that have not answered.
+pub(super) const LOG_INTERVAL: Micros = Micros::from_secs(5);
+
+/// One attempt at reconciling all groups.
+#[derive(Debug)]
+pub(super) struct Reconciler {
+    pub(super) stage: Stage,
+    /// The ID of this attempt, which answers must carry; never 0.
+    pub(super) round: u64,
+    begun_at: Time,
+    /// When to next query the groups, and when to next log those that have not answered.
+    pub(super) next_query_at: Time,
+    pub(super) next_log_at: Time,
+    /// The number of times that the groups were queried in this stage.
+    pub(super) attempts: u32,
+    /// The last answer of each group.
+    pub(super) inventories: VecMap<GroupId, InventoryReport>,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    Probing,
+    Collecting,
+    /// The `Reconcile` command was proposed at this log index.
+    Proposed(Index, ReconcileOutcome),
+    Decided(ReconcileOutcome),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct ReconcileOutcome {
+    /// The epoch from which groups resume. No group is beyond it, and the next map has the following epoch.
+    pub(super) epoch: u64,
+    pub(super) reconciliation: Reconciliation,
+    /// The transactions that may be partly applied. They are logged once the outcome is committed.
+    pub(super) torn_transactions: Vec<TornTransaction>,
+}
+
+impl Reconciler {
+    pub(super) fn new(now: Time, round: u64) -> Self {
+        let (stage, inventories, next_log_at) = (Stage::Probing, VecMap::new(), now + LOG_INTERVAL);
+        Self {
+            stage,
+            round: round.max(1),
+            begun_at: now,
+            next_query_at: now,
+            attempts: 0,
+            next_log_at,
+            inventories,
+        }
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.stage, Stage::Probing | Stage::Collecting)
+    }
+
+    /// The groups of `map` whose answer is missing at this stage.
+    pub(super) fn missing_groups(&self, map: &ShardMap) -> Vec<GroupId> {
+        let counts =
+            |it: &InventoryReport| matches!(self.stage, Stage::Probing) || it.round == self.round;
+        let groups = map.groups.iter().map(|info| info.id);
+        groups.filter(|group| !self.inventories.get(group).is_some_and(counts)).collect()
+    }
+
+    /// Returns the groups that the operator declared lost and that have not answered within the timeout.
+    pub(super) fn abandoned_groups(&self, master: &Master, now: Time) -> Vec<GroupId> {
+        let declared_lost = self.inventories.values().flat_map(|it| &it.lost_groups);
+        let declared_lost: VecSet<_> =
+            declared_lost.chain(master.pending_recovery().unwrap_or_default()).collect();
+        let is_lost =
+            |it: &GroupId| !self.inventories.contains_key(it) && !self.is_within_timeout(now);
+        declared_lost.into_iter().copied().filter(is_lost).collect()
+    }
+
+    pub(super) fn is_within_timeout(&self, now: Time) -> bool {
+        now < self.begun_at + ANSWER_TIMEOUT
+    }
+
+    /// Returns the slots that `group` keeps, once the outcome is decided.
+    pub(super) fn slots_of(&self, group: GroupId) -> Option<SlotAssignment> {
+        let Stage::Decided(ReconcileOutcome { epoch, reconciliation, .. }) = &self.stage else {
+            return None;
+        };
+        let mut slots = to_slot_runs(&reconciliation.owners);
+        slots.retain(|run| run.group == group);
+        Some(SlotAssignment {
+            epoch: *epoch,
+            round: self.round,
+            halt_index: self.inventories.get(&group)?.halt_index,
+            slots,
+        })
+    }
+}
+
+pub(super) fn to_slot_runs(ranges: &[SlotRange]) -> Vec<SlotRun> {
+    ranges.iter().map(|&(first, last, group)| SlotRun { first, last, group }).collect()
+}

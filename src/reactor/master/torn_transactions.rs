@@ -1,0 +1,173 @@
+//! Finds the cross-group transactions that a lost majority may have left partly applied, from the records that a
+//! reconciliation collects.
+//!
+//! A slot that may have lost writes serves nothing until it is reassigned. So no transaction that needs it can end
+//! before the reconciliation, and its records are still there, in whichever group. Afterwards they are resolved like
+//! any others.
+//!
+//! | Found | Slots that may lack the writes |
+//! |---|---|
+//! | A decision | Each of its slots that may have lost writes: even a prepare there may be that of an earlier try |
+//! | A decision in a primary slot that may have lost writes | Also each slot that is not prepared: the others may have aborted it, while a deposed leader logged the commit |
+//! | Prepared slots alone, where they or their primary slot may have lost writes | The prepared slots: the decision may be lost, or was forgotten after a `RUN` that is lost |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use sunstar_base::{GroupId, Slot, SlotSet};
+use sunstar_placement::{LostSlots, Reconciliation, slots_text};
+use sunstar_txn::Transaction;
+use sunstar_txn::traces::{self, Trace};
+
+/// A transaction across groups that may have been applied in part.
+#[derive(Clone, Debug)]
+pub(super) struct TornTransaction {
+    transaction: Transaction,
+    /// The transaction's slots besides its primary slot, if a decision was found.
+    decided_slots: Option<BTreeSet<Slot>>,
+    /// The ranges of prepared slots, each with a description of its pending writes.
+    prepares: Vec<(RangeInclusive<Slot>, String)>,
+    /// The slots that may lack the transaction's writes.
+    suspect_slots: BTreeSet<Slot>,
+}
+
+impl TornTransaction {
+    /// Finds the transactions that may be partly applied, from the transaction records (`traces`) of each group.
+    pub(super) fn find<'a>(
+        traces: impl Iterator<Item = (GroupId, &'a [u8])>,
+        reconciliation: &Reconciliation,
+    ) -> Vec<Self> {
+        let mut all = BTreeMap::new();
+        for (group, bytes) in traces {
+            // Only the surviving copy of a slot counts, because the other copies are deleted with their records.
+            let is_kept = |slot| reconciliation.owner_of(slot) == group;
+            for (transaction, trace) in traces::decode(bytes) {
+                let known = all.entry(transaction.nonce).or_insert_with(|| Self::new(transaction));
+                known.add_record(trace, is_kept);
+            }
+        }
+        let lost = lost_slots(&reconciliation.losses);
+        let judged =
+            all.into_values().map(|it| Self { suspect_slots: it.find_suspect_slots(&lost), ..it });
+        judged.filter(|it| !it.suspect_slots.is_empty()).collect()
+    }
+
+    /// All slots that the transaction is known to have.
+    pub(super) fn slots(&self) -> BTreeSet<Slot> {
+        let decided = self.decided_slots.iter().flatten().copied();
+        decided.chain(self.prepared_slots()).chain([self.transaction.home]).collect()
+    }
+
+    const fn new(transaction: Transaction) -> Self {
+        Self {
+            transaction,
+            decided_slots: None,
+            prepares: Vec::new(),
+            suspect_slots: BTreeSet::new(),
+        }
+    }
+
+    fn add_record(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
+        let primary = self.transaction.home;
+        match trace {
+            Trace::Hold { first, last, writes } if is_kept(first) => {
+                self.prepares.push((first..=last, writes));
+            }
+            // The decision of a transaction over slot ranges lists only each range's first slot, so assume all slots.
+            Trace::Decision(_) if is_kept(primary) && self.transaction.is_wide() => {
+                self.decided_slots = Some(Slot::all().filter(|&slot| slot != primary).collect());
+            }
+            Trace::Decision(slots) if is_kept(primary) => {
+                self.decided_slots = Some(slots.into_iter().collect());
+            }
+            _ => {}
+        }
+    }
+
+    fn prepared_slots(&self) -> BTreeSet<Slot> {
+        let numbers =
+            self.prepares.iter().flat_map(|(run, _)| run.start().number()..=run.end().number());
+        numbers.filter_map(Slot::new).collect()
+    }
+
+    fn find_suspect_slots(&self, lost: &SlotSet) -> BTreeSet<Slot> {
+        let (held, is_home_lost) = (self.prepared_slots(), lost.contains(self.transaction.home));
+        let is_suspect = |slot: &Slot| lost.contains(*slot) || is_home_lost && !held.contains(slot);
+        match &self.decided_slots {
+            Some(slots) => slots.iter().copied().filter(is_suspect).collect(),
+            None if is_home_lost || held.iter().any(|&slot| lost.contains(slot)) => held,
+            None => BTreeSet::new(),
+        }
+    }
+}
+
+impl fmt::Display for TornTransaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text =
+            |slots: &BTreeSet<Slot>| slots_text(slots.iter().map(|it| (it.number(), it.number())));
+        let (all, suspect) = (text(&self.slots()), text(&self.suspect_slots));
+        write!(f, "a transaction across groups may be left in part: ")?;
+        if self.decided_slots.is_some() {
+            write!(f, "it has committed in slots {all}, but slots {suspect} may lack its writes")?;
+        } else {
+            let primary = self.transaction.home;
+            write!(
+                f,
+                "slots {suspect} discard its writes, but it may have committed in slot {primary} and others"
+            )?;
+        }
+        for (run, writes) in self.prepares.iter().filter(|(_, writes)| !writes.is_empty()) {
+            let slots = slots_text([(run.start().number(), run.end().number())]);
+            write!(f, "; held in {slots}: {writes}")?;
+        }
+        if !self.transaction.is_wide() {
+            write!(f, "; it began at Unix time {} ms", self.transaction.since / 1_000)?;
+        }
+        Ok(())
+    }
+}
+
+fn lost_slots(losses: &LostSlots) -> SlotSet {
+    let runs = losses.maybe_stale.iter().chain(&losses.emptied_slots);
+    runs.flat_map(|&(first, last, _)| first..=last).filter_map(Slot::new).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::fixtures::slot;
+
+    fn prepare_trace(number: u16) -> Trace {
+        Trace::Hold { first: slot(number), last: slot(number), writes: String::new() }
+    }
+
+    /// Returns the slots that may lack the writes of a transaction with primary slot 0. Group 1 keeps all slots.
+    fn suspect_slots(since: u64, (group, traces): (u32, &[Trace]), lost: u16) -> Vec<u16> {
+        let transaction =
+            Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4, joins: 0 };
+        let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
+        let losses =
+            LostSlots { emptied_slots: vec![(lost, lost, GroupId(1))], ..LostSlots::default() };
+        let outcome = Reconciliation { owners: vec![(0, 16_383, GroupId(1))], losses };
+        let torn = TornTransaction::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
+        torn.iter().flat_map(|it| &it.suspect_slots).map(|it| it.number()).collect()
+    }
+
+    #[test]
+    fn only_slots_affected_by_a_lost_slot_are_suspect() {
+        let decided = [Trace::Decision(vec![slot(1), slot(2)]), prepare_trace(1)];
+        let undecided = [prepare_trace(1), prepare_trace(2)];
+        for (lost, if_decided, if_undecided) in [
+            (0, vec![2], vec![1, 2]),
+            (1, vec![1], vec![1, 2]),
+            (2, vec![2], vec![1, 2]),
+            (3, vec![], vec![]),
+        ] {
+            assert_eq!(suspect_slots(1, (1, &decided), lost), if_decided, "{lost}");
+            assert_eq!(suspect_slots(1, (1, &undecided), lost), if_undecided, "{lost}");
+            assert!(suspect_slots(1, (2, &decided), lost).is_empty(), "that copy is not kept");
+        }
+        assert_eq!(suspect_slots(0, (1, &decided), 3), [3], "it has all slots");
+    }
+}

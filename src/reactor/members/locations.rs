@@ -1,0 +1,184 @@
+//! Keeps every core's `directory` current: announces the members and leaders of local groups, and queries the rest.
+
+use sunstar_base::backoff::Backoff;
+use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_placement::{META, ShardMap};
+use sunstar_raft::RoleKind;
+
+use super::MembershipChecks;
+use crate::core::Core;
+use crate::effects::CoreMessage;
+use crate::host::Host;
+use crate::messages::location::GroupLocation;
+use crate::movement::Movement;
+use crate::replica::Replica;
+
+/// The longest pause between two inquiries for a leader, in election timeouts.
+const QUERY_PAUSE_TIMEOUTS_MAX: u64 = 8;
+
+impl MembershipChecks {
+    /// Announces the members and the leader of a replica's group, if they have changed.
+    pub(crate) fn announce_location(&mut self, host: &mut Host, movement: &mut Movement, i: usize) {
+        let replica = &mut host.replicas[i];
+        if replica.is_announced() {
+            return;
+        }
+        let Some(leader) = replica.raft.leader() else { return };
+        let (index, configuration) = replica.raft.committed_configuration();
+        let committed = replica.raft.commit_place();
+        // Include the committed term, so that a new term's first commit is announced and supersedes older logs.
+        let announcement = (index, replica.raft.term(), committed.0);
+        if replica.membership.last_announced == announcement
+            || configuration.voters.is_empty()
+            || !replica.is_hosted()
+        {
+            return;
+        }
+        replica.membership.last_announced = announcement;
+        host.core.peers.invalidate_mesh();
+        let (configuration, group) = (configuration.clone(), replica.group);
+        let location = GroupLocation { committed, configuration, term: announcement.1, leader };
+        self.record_location(host, movement, group, &location);
+        if leader == host.core.config.node || host.core.peers.is_hub() {
+            announce_to_nodes(&mut host.core, group, &location);
+        }
+        announce_to_cores(&mut host.core, group, &location);
+    }
+
+    /// Handles another node's announcement of a group's members and leader, and replies if this core has a newer view.
+    pub(crate) fn handle_location(
+        &mut self,
+        host: &mut Host,
+        movement: &mut Movement,
+        from: NodeId,
+        group: GroupId,
+        location: &GroupLocation,
+    ) {
+        if self.record_location(host, movement, group, location) {
+            announce_to_cores(&mut host.core, group, location);
+            if host.core.peers.is_hub() {
+                announce_to_nodes(&mut host.core, group, location);
+            }
+            if let Some(i) = host.index_of(group) {
+                host.touch(i);
+            }
+        }
+        let newer = |known: &&GroupLocation| {
+            known.committed > location.committed || known.term > location.term
+        };
+        if let Some(known) = host.core.directory.find(group).filter(newer).cloned() {
+            announce_to_node(&mut host.core, from, group, &known);
+        }
+    }
+
+    /// Records a group's members and leader in the directory. Returns whether anything is new.
+    pub(crate) fn record_location(
+        &mut self,
+        host: &mut Host,
+        movement: &mut Movement,
+        group: GroupId,
+        location: &GroupLocation,
+    ) -> bool {
+        let changed = host.core.directory.update(group, location);
+        if changed && host.core.map.has_lanes(group) {
+            // Recheck membership, because the group's lanes (its additional Raft logs) must have the same members.
+            self.schedule_comparison(Time(0));
+        }
+        if changed && group == META {
+            // A new leader of group 0 has none of the progress reports sent to its predecessor.
+            movement.resend_progress(host);
+            host.core.peers.invalidate_mesh();
+        }
+        changed
+    }
+}
+
+/// Announces the groups that this node leads to a node that came up. A hub (a host of group 0) announces all groups.
+pub(crate) fn announce_all_locations(host: &mut Host, node: NodeId) {
+    if host.core.peers.is_hub() {
+        return announce_directory(&mut host.core, node);
+    }
+    for i in 0..host.replicas.len() {
+        let replica = &host.replicas[i];
+        let (group, location) = (replica.group, host.core.directory.find(replica.group));
+        if replica.is_leader()
+            && let Some(location) =
+                location.filter(|location| location.term == replica.raft.term()).cloned()
+        {
+            announce_to_node(&mut host.core, node, group, &location);
+        }
+    }
+}
+
+/// Queries all nodes about the group of a replica that finds no leader. The replica may have missed its own removal,
+/// and the voters that it knows may have left too. Or it may have lost data, and so requests no votes.
+pub(crate) fn query_if_leaderless(host: &mut Host, now: Time, i: usize) {
+    let (replica, timeout) = (&mut host.replicas[i], host.core.config.election_timeout);
+    let may_lack_data = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
+    let is_leaderless = may_lack_data || replica.raft.role() == RoleKind::PreCandidate;
+    if !is_leaderless || !replica.is_hosted() {
+        replica.membership.leaderless_since.take_if(|_| replica.raft.leader().is_some());
+        return;
+    }
+    let leaderless_for = now.since(*replica.membership.leaderless_since.get_or_insert(now));
+    let pauses = Backoff { first: timeout, longest: Micros(QUERY_PAUSE_TIMEOUTS_MAX * timeout.0) };
+    if now < replica.membership.queried_at + pauses.after_failing(leaderless_for) {
+        return;
+    }
+    replica.membership.queried_at = now;
+    let group = replica.group;
+    host.core.query_location(group);
+}
+
+fn announce_to_nodes(core: &mut Core, group: GroupId, location: &GroupLocation) {
+    for node in core.peers.broadcast_targets() {
+        announce_to_node(core, node, group, location);
+    }
+}
+
+fn announce_directory(core: &mut Core, node: NodeId) {
+    let (map, here, smp) = (core.map.clone(), core.config.core, core.config.smp);
+    for info in map.all_groups().filter(|info| ShardMap::home_core(info.id, smp) == here) {
+        if let Some(known) = core.directory.find(info.id).filter(|it| it.has_had_leader()).cloned()
+        {
+            announce_to_node(core, node, info.id, &known);
+        }
+    }
+}
+
+/// Sends an announcement to `node`, unless it is a member and so knows by itself.
+fn announce_to_node(core: &mut Core, node: NodeId, group: GroupId, location: &GroupLocation) {
+    if !location.configuration.is_member(node) {
+        core.send_location(node, group, location);
+    }
+}
+
+fn announce_to_cores(core: &mut Core, group: GroupId, location: &GroupLocation) {
+    core.broadcast_to_cores(|| CoreMessage::GroupLocation { group, location: location.clone() });
+}
+
+/// Asks about the groups founded after `epoch`. A leader announces its group once, and nodes that
+/// do not know the group yet ignore that.
+pub(crate) fn query_new_groups(host: &mut Host, epoch: u64) {
+    let (map, config) = (host.core.map.clone(), &host.core.config);
+    let (core, smp) = (config.core, config.smp);
+    let ours = map.all_groups().filter(|info| {
+        info.born > epoch
+            && ShardMap::home_core(info.id, smp) == core
+            && !host.replica_indices.contains_key(&info.id)
+    });
+    for info in ours.collect::<Vec<_>>() {
+        host.core.query_location(info.id);
+    }
+}
+
+impl Replica {
+    /// Whether the replica's last announcement is still current: it was made after an entry of this
+    /// term was committed, and the configuration is the same.
+    fn is_announced(&self) -> bool {
+        let (raft, (configuration, term, committed)) = (&self.raft, self.membership.last_announced);
+        (term, committed) == (raft.term(), raft.term())
+            && configuration == raft.configuration_index()
+            && raft.is_configuration_committed()
+    }
+}

@@ -1,0 +1,293 @@
+//! Keeps a node's data within its limit: by eviction, or else by refusing writes. The model is in `docs/memory.md`.
+//!
+//! ```text
+//! data above the limit ─┐
+//!                       ├─▶ a survey finds the coldest groups ─▶ their leaders sample ─▶ entry with victims
+//! a command lacks room ─┘   (`eviction_poll`)                                                every replica removes them
+//! ```
+//!
+//! Writes do not wait for eviction, unless they outrun it. So a node exceeds `maxmemory` by the writes of some milliseconds.
+//! What cannot be evicted is bounded in each entry instead, by its [`DataLimit`]. A command beyond
+//! that is refused, unless slots are about to leave the node (`deferral`).
+
+use sunstar_base::eviction::{Eviction, maxmemory};
+use sunstar_base::settings::ClusterSettings;
+use sunstar_base::{Micros, Time, WallTime};
+use sunstar_kv::{Evictable, EvictionGoal};
+use sunstar_wire::allowance::DataLimit;
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::ReservationStatus;
+
+use super::eviction_poll::advance_eviction_poll;
+use crate::core::Core;
+use crate::host::Host;
+use crate::messages::memory::{EvictionQuota, MemoryBody, Shortfall};
+use crate::replica::Replica;
+use crate::state::memory::pressure::GroupEviction;
+use crate::state::memory::reserver::Reserver;
+use crate::state::memory::share::BALANCER_CORE;
+
+/// The maximum number of keys evicted by one entry. Sampling that many takes a few milliseconds.
+const VICTIMS_MAX: usize = 4_096;
+
+/// The divisor N: eviction keeps 1/N of `--memory` free of data, as working memory.
+const WORKING_MEMORY_DIVISOR: u64 = 16;
+
+/// How often a leader that has more to evict checks whether its last entry is applied.
+const APPLY_POLL_INTERVAL: Micros = Micros::from_millis(1);
+
+/// The divisor N: a node counts as full when less than 1/N of `maxmemory` is free.
+const NEARLY_FULL_DIVISOR: u64 = 1_024;
+
+/// Starts or continues eviction if the node exceeds its data limit. Runs before anything is proposed. `is_paused` means
+/// that a backup has paused writes.
+#[inline]
+pub(crate) fn evict_if_needed(host: &mut Host, now: Time, is_paused: bool) {
+    if host.core.memory.pressure.eviction_check_at.is_some_and(|at| at <= now) {
+        run_eviction(host, now, is_paused);
+    }
+}
+
+#[inline(never)]
+fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
+    let core = &mut host.core;
+    core.memory.pressure.eviction_check_at = None;
+    let evicted = core.outbox.counters().evicted;
+    if evicted > core.memory.pressure.evicted_keys.0 {
+        core.memory.pressure.evicted_keys = (evicted, Some(now));
+    }
+    if std::mem::take(&mut core.memory.pressure.settings_changed) {
+        core.memory.pressure.node_eviction_poll.shortfall = None;
+        for replica in &mut host.replicas {
+            replica.memory.eviction = GroupEviction::default();
+            replica.sync_eviction_policy(core, now);
+            replica.update_usage(core);
+        }
+    }
+    advance_eviction_poll(host, now);
+    for i in 0..host.replicas.len() {
+        propose_eviction(host, now, i, is_paused);
+        if host.replicas[i].memory.eviction.quota.is_some() {
+            host.core.memory.pressure.schedule_eviction_check(now + APPLY_POLL_INTERVAL);
+        }
+    }
+}
+
+/// Proposes an entry that evicts keys for the group's quota. Only one is in flight at a time, so
+/// that no key is named twice.
+fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
+    let (replica, core) = (&mut host.replicas[i], &host.core);
+    let GroupEviction { quota, last_proposal, lagging_data_min, .. } = replica.memory.eviction;
+    let Some(quota) = quota else { return };
+    let may_write = core.persistence.can_write() && !is_paused && !replica.awaits_leader();
+    let may_choose = replica.is_trusted_leader() && may_write;
+    if may_choose && (replica.has_victims_in_flight() || replica.machine.is_suspended()) {
+        return;
+    }
+    // Drop an eviction quota that cannot be met now. It would be stale later, and the next poll sets a new one.
+    replica.memory.eviction = GroupEviction { last_proposal, ..GroupEviction::default() };
+    let data = replica.machine.data_size().bytes;
+    let floor = quota.size_min.max(replica.time.eviction_floor(now).unwrap_or(0));
+    let bytes = quota.bytes.min(data.saturating_sub(floor));
+    if !may_choose || bytes == 0 {
+        return;
+    }
+    let time = replica.log_time(core, now);
+    let demand = EvictionGoal { bytes, rank_min: quota.rank_min, keys_max: VICTIMS_MAX };
+    let victims = replica.machine.choose_victims(demand, time);
+    let order = (!victims.encoded_keys.is_empty())
+        .then_some(Order::Evict { victims: &victims.encoded_keys });
+    let Some(entry) = order.and_then(|order| host.propose_control(now, i, &order).ok()) else {
+        return;
+    };
+    let bytes = bytes.saturating_sub(victims.freed_bytes);
+    let is_behind = bytes > 0 && victims.is_full;
+    host.replicas[i].memory.eviction = GroupEviction {
+        quota: (bytes > 0).then_some(EvictionQuota { bytes, ..quota }),
+        last_proposal: (entry, victims.freed_bytes),
+        sampled_ranks: None,
+        lagging_data_min: is_behind.then(|| lagging_data_min.map_or(data, |least| least.min(data))),
+        holds_commands: is_behind && lagging_data_min.is_some_and(|least| data > least),
+    };
+}
+
+impl Core {
+    /// Takes the eviction policy and `maxmemory` from the cluster's `settings`.
+    pub(crate) fn apply_memory_settings(&mut self, settings: &ClusterSettings) {
+        let (pressure, new) =
+            (&mut self.memory.pressure, (Eviction::of(settings), maxmemory(settings)));
+        if (pressure.eviction_config, pressure.maxmemory) != new {
+            ((pressure.eviction_config, pressure.maxmemory), pressure.settings_changed) =
+                (new, true);
+            pressure.schedule_eviction_check(Time(0));
+        }
+    }
+
+    /// The bytes of data beyond which the node evicts.
+    pub(super) fn data_limit(&self) -> u64 {
+        let maxmemory = self.memory.pressure.maxmemory.unwrap_or(u64::MAX);
+        maxmemory.min(self.config.memory_max - self.working_memory())
+    }
+
+    pub(super) const fn working_memory(&self) -> u64 {
+        self.config.memory_max / WORKING_MEMORY_DIVISOR
+    }
+
+    /// Returns the node's data bytes, using the last reported values for other cores.
+    pub(super) const fn node_data_bytes(&self) -> u64 {
+        self.usage.data_bytes + self.memory.share.other_cores_usage().data_bytes
+    }
+
+    pub(super) const fn node_evictable_bytes(&self) -> u64 {
+        self.usage.evictable + self.memory.share.other_cores_usage().evictable
+    }
+
+    /// Returns the node's data bytes that the policy cannot evict. A key that is moving between groups counts once.
+    pub(super) const fn unevictable_bytes(&self) -> u64 {
+        let leaving =
+            self.usage.pending_removal + self.memory.share.other_cores_usage().pending_removal;
+        (self.node_data_bytes() - self.node_evictable_bytes()).saturating_sub(leaving)
+    }
+
+    /// Schedules a poll of the groups' sizes and coldest keys, if eviction may be needed.
+    #[inline]
+    pub(super) fn schedule_eviction_poll(&mut self) {
+        if self.memory.pressure.eviction_config.is_some()
+            && let Some(at) = self.next_eviction_poll_at()
+        {
+            self.memory.pressure.schedule_eviction_check(at);
+        }
+    }
+
+    pub(super) fn is_at_maxmemory(&self) -> bool {
+        let is_reached = |limit| self.unevictable_bytes() >= limit - limit / NEARLY_FULL_DIVISOR;
+        self.memory.pressure.maxmemory.is_some_and(is_reached)
+    }
+
+    /// Whether eviction can free `shortfall` bytes for a command that `needs` bytes in total, without evicting keys in use.
+    fn can_evict_enough(&self, now: Time, [needs, shortfall]: [u64; 2]) -> bool {
+        let (in_use, until) = self.memory.pressure.in_use_bytes;
+        let freeable =
+            self.node_evictable_bytes().saturating_sub(if now < until { in_use } else { 0 });
+        let freeable = freeable.min(self.node_data_bytes().saturating_sub(self.eviction_floor()));
+        freeable > 0 && shortfall <= freeable && needs <= self.data_limit()
+    }
+
+    /// Returns the data size below which no command triggers eviction: `maxmemory` if that leaves working memory, else 0.
+    fn eviction_floor(&self) -> u64 {
+        let leaves_room = |&limit: &u64| limit < self.config.memory_max - self.working_memory();
+        self.memory.pressure.maxmemory.filter(leaves_room).unwrap_or(0)
+    }
+
+    /// Requests eviction of `missing` bytes for a command or slot that `needs` bytes in total. Returns the answer to the
+    /// memory request, or `None` if eviction cannot free enough.
+    pub(super) fn request_eviction(
+        &mut self,
+        now: Time,
+        [needs, missing]: [u64; 2],
+    ) -> Option<ReservationStatus> {
+        if !self.can_evict_enough(now, [needs, missing]) {
+            return None;
+        }
+        // With a nonzero `eviction_floor`, the data above it is already being evicted, so no request is needed.
+        if missing > 0 && self.eviction_floor() == 0 {
+            let shortfall = Shortfall { bytes: missing, node_data_bytes: self.node_data_bytes() };
+            self.send_to(now, BALANCER_CORE, MemoryBody::Shortfall(shortfall));
+        }
+        let is_known = self.peers.versions.in_force.rules().surveys_leaders_for_eviction();
+        Some(if is_known { ReservationStatus::Evicting } else { ReservationStatus::Exhausted })
+    }
+}
+
+impl Replica {
+    /// Configures the state machine, which may be new, to track key accesses for the cluster's eviction policy.
+    #[inline]
+    pub(super) fn sync_eviction_policy(&mut self, core: &Core, now: Time) {
+        let rule = core.memory.pressure.eviction_config.map(|rule| (rule, self.raft.term()));
+        let ahead = self.machine.wall_clock_offset();
+        let log_time = || WallTime(core.config.clock(now).0.saturating_sub_signed(ahead));
+        self.machine.set_eviction(rule, log_time);
+    }
+
+    fn has_victims_in_flight(&self) -> bool {
+        let ((term, index), _) = self.memory.eviction.last_proposal;
+        term == self.raft.term() && index > self.last_applied_in_log().0
+    }
+
+    /// The bytes of data that a quota or an entry in flight is about to evict.
+    pub(super) fn evicting_bytes(&self) -> u64 {
+        let GroupEviction { quota, last_proposal: (_, proposed), .. } = self.memory.eviction;
+        quota.map_or(0, |it| it.bytes) + if self.has_victims_in_flight() { proposed } else { 0 }
+    }
+
+    /// Handles a member's request to evict keys. Evictions that other members have requested count towards it.
+    pub(super) fn on_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
+        if self.is_trusted_leader() && self.maybe_defer_quota(core, now) {
+            return;
+        }
+        let pressure = &mut core.memory.pressure;
+        let remaining = self.machine.data_size().bytes.saturating_sub(self.evicting_bytes());
+        let bytes = quota.bytes.min(remaining.saturating_sub(quota.size_min));
+        let may_evict = self.machine.rules().evicts_keys() && pressure.eviction_config.is_some();
+        if bytes > 0 && may_evict && self.is_trusted_leader() {
+            let earlier = self.memory.eviction.quota.unwrap_or(EvictionQuota { bytes: 0, ..quota });
+            self.memory.eviction.quota = Some(EvictionQuota {
+                bytes: earlier.bytes + bytes,
+                size_min: earlier.size_min.min(quota.size_min),
+                ..quota
+            });
+            pressure.schedule_eviction_check(now);
+        }
+    }
+
+    /// Handles a cluster version 5 eviction request, which gives a target size for the whole state machine.
+    pub(super) fn shrink_to(&mut self, core: &mut Core, now: Time, state: u64) {
+        let bytes = self.machine.bytes().saturating_sub(state);
+        let size_min = self.machine.data_size().bytes.saturating_sub(bytes);
+        self.on_quota(core, now, EvictionQuota { group: self.group, bytes, size_min, rank_min: 0 });
+    }
+
+    /// Encodes an entry's state size limit (allowance), including the data bound that `maxmemory` or eviction imposes.
+    pub(super) fn encode_size_limit(&self, core: &Core, now: Time, asking: &Reserver) -> Vec<u8> {
+        if self.defers_eviction(core, now) && self.defers_at_maxmemory(core, asking) {
+            let bytes_max = (core.data_limit() + self.last_usage.data_bytes)
+                .saturating_sub(core.node_data_bytes());
+            let bound = DataLimit {
+                bytes_max,
+                counts_persistent: true,
+                counts_expiring: true,
+                is_hard: false,
+            };
+            return asking.encode_frame(asking.size_limit, asking.rejects_excess(), Some(bound));
+        }
+        let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
+        let (kept, evictable) =
+            (self.last_usage.data_bytes - self.last_usage.evictable, pressure.evictable_keys());
+        let bytes_max = pressure
+            .maxmemory
+            .map(|it| it.saturating_add(kept).saturating_sub(core.unevictable_bytes()));
+        if self.machine.rules().separates_working_memory() {
+            let bound = bytes_max.map(|bytes_max| DataLimit {
+                bytes_max,
+                counts_persistent: evictable != Evictable::All,
+                counts_expiring: evictable == Evictable::None,
+                is_hard: !self.defers_at_maxmemory(core, asking),
+            });
+            return asking.encode_frame(asking.size_limit, asking.rejects_excess(), bound);
+        }
+        // Cluster version 5 has one limit for data and working memory, and members do not report whether they evict. So
+        // while the node exceeds its limit, data must not grow into working memory that is freed meanwhile.
+        let limited = bytes_max
+            .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data_bytes));
+        if let Some(bytes_max) =
+            limited.filter(|&it| it <= asking.size_limit && evictable != Evictable::All)
+        {
+            return asking.encode_frame(bytes_max, true, None);
+        }
+        let free = core.config.memory_max.saturating_sub(core.node_usage());
+        let needs = asking.oom_size.map(|(min_size, _)| min_size.saturating_sub(size));
+        let evicts =
+            needs.is_some_and(|it| core.can_evict_enough(now, [it, it.saturating_sub(free)]));
+        asking.encode_frame(asking.size_limit, asking.rejects_excess() && !evicts, None)
+    }
+}

@@ -1,0 +1,239 @@
+//! Finds out whether a node holds too much data, and which of its groups have the coldest keys.
+//!
+//! ```text
+//!  core 0 ───poll───▶ every core ──Survey──▶ the leaders of its groups: the size of the data, and a sample of ranks
+//!         ◀─reports──            ◀─Report───
+//!         ──quotas──▶            ──Evict───▶ the leaders that have the coldest keys (`eviction`)
+//! ```
+//!
+//! A node's own count only triggers a survey. Its replicas may lag, each by another amount, and then add up to more
+//! than there ever was: a key that was renamed is in two of them. Only leaders know the present sizes, and the reads.
+//!
+//! Every node surveys, not only those that lead: nodes hold different groups, and have different `--memory`.
+
+use sunstar_base::{CoreId, Micros, NodeId, Time};
+use sunstar_kv::EVICTION_RANK_MIN;
+use sunstar_wire::peer::MemoryMessage;
+
+use crate::core::Core;
+use crate::host::Host;
+use crate::messages::memory::{EvictionQuota, MemoryBody, Report, Shortfall};
+use crate::replica::Replica;
+use crate::state::memory::pressure::EvictionPoll;
+use crate::state::memory::quotas::{EvictionLimits, compute_quotas};
+use crate::state::memory::share::BALANCER_CORE;
+
+/// The minimum interval between two eviction polls. It is usually longer than an entry takes to commit.
+const POLL_INTERVAL: Micros = Micros::from_millis(5);
+
+/// The total number of keys that a node's groups sample for one eviction poll.
+const SAMPLED_KEYS: u64 = 128;
+
+/// The divisor N: an eviction poll waits 1/N of an election timeout for a leader's answer.
+const POLL_TIMEOUT_DIVISOR: u64 = 4;
+
+/// Advances the eviction poll: queries the groups' leaders, reports to core 0, and forwards eviction quotas.
+pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
+    let (core, replicas) = (&mut host.core, &mut host.replicas);
+    core.maybe_start_eviction_poll(now);
+    if std::mem::take(&mut core.memory.pressure.eviction_poll_requested) {
+        let deadline = now + Micros(core.config.election_timeout.0 / POLL_TIMEOUT_DIVISOR);
+        let (number, pending, reports) = (core.next_id(), Vec::new(), Vec::new());
+        core.memory.pressure.poll = Some(EvictionPoll { number, deadline, pending, reports });
+        for replica in replicas.iter_mut().filter(|it| it.last_usage.data_bytes > 0) {
+            replica.poll_leader_for_eviction(core, now, number);
+        }
+    }
+    let is_over = |poll: &mut EvictionPoll| poll.pending.is_empty() || poll.deadline <= now;
+    if let Some(EvictionPoll { pending, mut reports, .. }) =
+        core.memory.pressure.poll.take_if(is_over)
+    {
+        let silent = replicas.iter().filter(|it| pending.contains(&it.group));
+        reports.extend(silent.map(Replica::fallback_eviction_report));
+        core.send_to(now, BALANCER_CORE, MemoryBody::EvictionReports(reports));
+    } else if let Some(deadline) = core.memory.pressure.poll.as_ref().map(|poll| poll.deadline) {
+        core.memory.pressure.schedule_eviction_check(deadline);
+    }
+    for quota in std::mem::take(&mut host.core.memory.pressure.quotas) {
+        if let Some(i) = host.index_of(quota.group) {
+            host.replicas[i].forward_quota(&mut host.core, now, quota);
+        }
+    }
+}
+
+impl Core {
+    /// On core 0: returns when the next poll for eviction candidates starts, if one is needed.
+    pub(super) fn next_eviction_poll_at(&self) -> Option<Time> {
+        let pressure = &self.memory.pressure;
+        let is_idle =
+            self.config.core == BALANCER_CORE && pressure.node_eviction_poll.pending_cores == 0;
+        let has_excess =
+            || self.node_evictable_bytes() > 0 && self.node_data_bytes() > self.data_limit();
+        (is_idle && (pressure.node_eviction_poll.shortfall.is_some() || has_excess()))
+            .then_some(pressure.node_eviction_poll.next_poll_at)
+    }
+
+    fn maybe_start_eviction_poll(&mut self, now: Time) {
+        if self.next_eviction_poll_at().is_some_and(|at| at <= now) {
+            let poll = &mut self.memory.pressure.node_eviction_poll;
+            (poll.current_shortfall, poll.pending_cores) = (poll.shortfall.take(), self.config.smp);
+            for core in 0..self.config.smp {
+                self.send_to(now, CoreId(core), MemoryBody::EvictionPoll);
+            }
+        }
+    }
+
+    /// On core 0: notes that a command waits for keys to be evicted.
+    pub(super) fn record_shortfall(&mut self, shortfall: Shortfall) {
+        let largest = &mut self.memory.pressure.node_eviction_poll.shortfall;
+        *largest = largest.filter(|it| it.bytes > shortfall.bytes).or(Some(shortfall));
+    }
+
+    /// On core 0: takes the reports of one core's groups, and decides the quotas once all cores
+    /// have reported.
+    pub(super) fn handle_eviction_reports(
+        &mut self,
+        now: Time,
+        from: CoreId,
+        reports: Vec<Report>,
+    ) {
+        let poll = &mut self.memory.pressure.node_eviction_poll;
+        poll.reports.push((from, reports));
+        poll.pending_cores -= 1;
+        if poll.pending_cores > 0 {
+            return;
+        }
+        poll.next_poll_at = now + POLL_INTERVAL;
+        let (shortfall, by_core) =
+            (poll.current_shortfall.take(), std::mem::take(&mut poll.reports));
+        let all: Vec<&Report> = by_core.iter().flat_map(|(_, reports)| reports).collect();
+        let samples = self.memory.pressure.eviction_config.map_or(1, |rule| rule.samples.into());
+        let limits =
+            EvictionLimits { limit: self.data_limit(), headroom: self.working_memory(), samples };
+        let quotas = compute_quotas(&all, limits, shortfall);
+        let in_use = all.iter().map(|it| it.in_use_bytes).fold(0, u64::saturating_add);
+        for (core, reports) in &by_core {
+            let own =
+                quotas.iter().filter(|quota| reports.iter().any(|it| it.group == quota.group));
+            self.send_to(now, *core, MemoryBody::EvictionQuotas(own.copied().collect(), in_use));
+        }
+    }
+
+    /// Records a leader's answer to the eviction poll with ID `number`.
+    pub(super) fn handle_leader_report(&mut self, now: Time, number: u64, report: Report) {
+        let pressure = &mut self.memory.pressure;
+        let Some(poll) = pressure.poll.as_mut().filter(|it| it.number == number) else {
+            return;
+        };
+        if let Some(at) = poll.pending.iter().position(|&group| group == report.group) {
+            poll.pending.swap_remove(at);
+            poll.reports.push(report);
+            if poll.pending.is_empty() {
+                pressure.schedule_eviction_check(now);
+            }
+        }
+    }
+}
+
+impl Replica {
+    fn poll_leader_for_eviction(&mut self, core: &mut Core, now: Time, number: u64) {
+        let is_reachable = |&node: &NodeId| core.is_reachable(node);
+        let report = match self.raft.leader().filter(is_reachable).filter(|_| self.is_hosted()) {
+            None => Some(self.fallback_eviction_report()),
+            Some(_) if !core.peers.versions.in_force.rules().surveys_leaders_for_eviction() => {
+                Some(self.legacy_eviction_report(core, now))
+            }
+            Some(leader) => {
+                core.memory.pressure.poll.iter_mut().for_each(|it| it.pending.push(self.group));
+                self.send_memory_message(core, now, leader, MemoryMessage::Survey { number });
+                None
+            }
+        };
+        if let Some(poll) = &mut core.memory.pressure.poll {
+            poll.reports.extend(report);
+        }
+    }
+
+    /// Returns the eviction report for a group whose leader does not answer. Its data may be deleted by now, so it
+    /// triggers no eviction.
+    fn fallback_eviction_report(&self) -> Report {
+        let size = self.last_usage.data_bytes;
+        Report { group: self.group, size, unconfirmed: size, ..Report::default() }
+    }
+
+    /// The report for a group in cluster version 5, whose leader may run a program that answers no eviction poll. No
+    /// member knows all reads, so groups evict in proportion to their sizes.
+    fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> Report {
+        let report = Report { sample: Vec::new(), ..self.eviction_report(core, now) };
+        let each = report.evictable_bytes.div_ceil(SAMPLED_KEYS);
+        Report {
+            sample: (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect(),
+            ..report
+        }
+    }
+
+    /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
+    pub(super) fn answer_poll(&mut self, core: &mut Core, now: Time, node: NodeId, number: u64) {
+        if !self.is_trusted_leader() {
+            return;
+        }
+        let Report { size, unconfirmed, evictable_bytes: evictable, in_use_bytes, sample, .. } =
+            self.eviction_report(core, now);
+        let words = sample.into_iter().flat_map(<[u64; 2]>::from);
+        let ranks = &words.flat_map(u64::to_le_bytes).collect::<Vec<_>>();
+        let (data, unsure, spared) = (size, unconfirmed, in_use_bytes);
+        let report = MemoryMessage::Report { number, data, unsure, evictable, spared, ranks };
+        self.send_memory_message(core, now, node, report);
+    }
+
+    fn eviction_report(&mut self, core: &Core, now: Time) -> Report {
+        let (data, evicting, time) =
+            (self.machine.data_size(), self.evicting_bytes(), self.log_time(core, now));
+        let evictable = data.evictable(core.memory.pressure.evictable_keys());
+        self.memory.eviction.sampled_ranks.take_if(|(_, until)| *until <= now);
+        let (ranks, _) = self.memory.eviction.sampled_ranks.get_or_insert_with(|| {
+            // Each key of the node is about as likely to be sampled, whichever group has it.
+            let count =
+                SAMPLED_KEYS.saturating_mul(evictable).div_ceil(core.node_evictable_bytes().max(1));
+            let count = usize::try_from(count.min(SAMPLED_KEYS)).expect("they are few");
+            (scale_samples(self.machine.sample_ranks(count, time), evictable), now + POLL_INTERVAL)
+        });
+        Report {
+            group: self.group,
+            size: data.bytes.saturating_sub(evicting),
+            unconfirmed: self.machine.pending_removal_bytes(),
+            evictable_bytes: evictable.saturating_sub(evicting),
+            in_use_bytes: self.machine.eviction_exempt_bytes(time),
+            sample: ranks.clone(),
+        }
+    }
+
+    fn forward_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
+        let Some(leader) = self.raft.leader() else { return };
+        let EvictionQuota { bytes, size_min: data, rank_min, .. } = quota;
+        let message = if core.peers.versions.in_force.rules().surveys_leaders_for_eviction() {
+            MemoryMessage::Evict { bytes, data, rank_min }
+        } else {
+            MemoryMessage::Shrink {
+                bytes: self.last_usage.state.saturating_sub(self.last_usage.data_bytes) + data,
+            }
+        };
+        self.send_memory_message(core, now, leader, message);
+    }
+}
+
+/// Decodes a report's sampled pairs of eviction rank and bytes.
+pub(super) fn decode_ranks(bytes: &[u8]) -> Vec<(u64, u64)> {
+    let pairs = bytes.as_chunks().0.as_chunks().0.iter();
+    pairs.map(|&[rank, bytes]| (u64::from_le_bytes(rank), u64::from_le_bytes(bytes))).collect()
+}
+
+/// Scales the costs of sampled keys, so that they add up to the `total` of all keys.
+fn scale_samples(mut ranks: Vec<(u64, u64)>, total: u64) -> Vec<(u64, u64)> {
+    let sampled: u64 = ranks.iter().map(|(_, cost)| cost).sum();
+    for (_, bytes) in &mut ranks {
+        let share = (u128::from(*bytes) * u128::from(total)).div_ceil(sampled.into());
+        *bytes = u64::try_from(share).expect("a part of `total`");
+    }
+    ranks
+}

@@ -1,0 +1,64 @@
+//! Tracks whether a group's members have disk space for incoming slots.
+//!
+//! A leader with free space commits nothing if most members have none, since their reserves are soon used up. So a
+//! member with a full disk reports that to the other voters. The leader then imports no slot that can stay where it is,
+//! and rejects client writes if the shortage lasts (`no_room`).
+
+use sunstar_base::{Micros, NodeId, Time};
+use sunstar_placement::META;
+use sunstar_wire::movement::Message;
+
+use super::Movement;
+use crate::host::Host;
+use crate::replica::Replica;
+
+/// How often a member repeats that its disk is full.
+const FULL_REPORT_INTERVAL: Micros = Micros::from_millis(300);
+
+/// How long a member's report of a full disk stays valid.
+const FULL_REPORT_TTL: Micros = Micros::from_millis(1_000);
+
+impl Movement {
+    /// Periodically reports a full disk to the other voters of every local group, and reports once when space is free
+    /// again.
+    pub(crate) fn report_disk_full(&mut self, host: &mut Host, now: Time) {
+        let (node, is_full) = (host.core.config.node, host.core.persistence.is_full());
+        let message = match self.full_disk_report_at {
+            Some(_) if !is_full => Message::DiskHasRoom { node },
+            at if is_full && at.is_none_or(|at| at <= now) => Message::DiskFull { node },
+            _ => return,
+        };
+        self.full_disk_report_at = is_full.then(|| now + FULL_REPORT_INTERVAL);
+        // Secondary lanes report too: a lane's core may fill up first, which stalls the whole group.
+        let has_slots = |it: &&Replica| it.is_hosted() && it.group != META;
+        for replica in host.replicas.iter().filter(has_slots) {
+            replica.notify_voters(&mut host.core, replica.group.base(), &message);
+        }
+    }
+}
+
+impl Replica {
+    pub(super) fn record_full_disk(&mut self, node: NodeId, now: Time) {
+        let since = self.disk_full_since(node, now).unwrap_or(now);
+        self.moves.full_disks.insert(node, (since, now));
+    }
+
+    fn disk_full_since(&self, node: NodeId, now: Time) -> Option<Time> {
+        let &(first, last) = self.moves.full_disks.get(&node)?;
+        (now < last + FULL_REPORT_TTL).then_some(first)
+    }
+
+    /// Whether no quorum is left without the voters whose disks have been full for at least `long`.
+    pub(crate) fn full_disks_block_quorum(&self, long: Micros, now: Time) -> bool {
+        let is_full = |node: &&NodeId| {
+            self.disk_full_since(**node, now).is_some_and(|since| since + long <= now)
+        };
+        let configuration = self.raft.configuration();
+        let blocks_quorum =
+            |voters: &[NodeId]| voters.iter().filter(is_full).count() * 2 >= voters.len().max(1);
+        !self.moves.full_disks.is_empty()
+            && [&configuration.voters, &configuration.outgoing]
+                .into_iter()
+                .any(|it| blocks_quorum(it))
+    }
+}

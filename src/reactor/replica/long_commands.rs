@@ -1,0 +1,179 @@
+//! Runs long commands in time slices: their group waits, while the rest of the core continues.
+//!
+//! ```text
+//! turn   entry or read ─▶ suspended │ a slice │ a slice │ … ─▶ ends │ nothing begins │ reads or entries, in turns
+//!                         ╰───────── the state is with the task ──╯ ╰─ snapshots, exports, images, hashes ─╯
+//! ```
+//!
+//! Raft goes on meanwhile, and so do other groups. Code that needs this group's keys or sessions checks
+//! [`Machine::is_suspended`](sunstar_kv::Machine::is_suspended) and waits. It is not starved by one long call after
+//! another, because nothing begins in the turn in which one ends.
+//!
+//! Each core runs only one *heavy* call at a time: one that has run for many slices. So neither the
+//! length of a turn nor the memory of half-made results grows with the number of groups.
+
+use sunstar_base::{Time, WallTime};
+use sunstar_kv::Machine;
+use sunstar_raft as raft;
+use sunstar_wire::client::Outcome;
+
+use super::Replica;
+use crate::core::Core;
+use crate::messages::requests::Waiter;
+use crate::state::clients::answers::entries::EntryContext;
+use crate::state::clients::answers::rounds::PausedRead;
+use crate::state::clients::reads::ReadRound;
+use crate::state::clients::suspension::SuspendedWork;
+use crate::state::movement::orders::ApplyTarget;
+
+/// The number of time slices after which a command counts as heavy. A core runs only one heavy command at a time.
+const HEAVY_AFTER_TIME_SLICES: u64 = 25;
+
+impl Replica {
+    /// Whether an entry or a read may begin now.
+    pub(crate) fn may_start_work(&self, core: &Core) -> bool {
+        !self.machine.is_suspended()
+            && self.requests.suspension.finished_turn != Some(core.long_commands.current_turn)
+    }
+
+    /// Starts a time slice by resuming the suspended command, or by answering the reads that waited for it.
+    pub(crate) fn begin_time_slice(&mut self, core: &mut Core, now: Time) {
+        self.machine.set_limits(core.outbox.executor.limits);
+        self.machine.begin_time_slice();
+        if self.machine.is_suspended() {
+            self.resume_suspended(core, now);
+        } else if self.requests.suspension.serves_reads_first && !self.is_multi_lane() {
+            self.answer_reads_first(core, |replica, core| replica.answer_reads(core, now));
+        }
+    }
+
+    /// Calls `answer` to answer reads before the next entry, if the last suspended work was an
+    /// entry.
+    pub(crate) fn answer_reads_first(
+        &mut self,
+        core: &mut Core,
+        answer: impl FnOnce(&mut Self, &mut Core),
+    ) {
+        if self.may_start_work(core)
+            && std::mem::take(&mut self.requests.suspension.serves_reads_first)
+        {
+            answer(self, core);
+        }
+    }
+
+    /// Applies a command entry and answers its `waiters`. Returns false if the entry was suspended.
+    pub(crate) fn apply_commands(
+        &mut self,
+        core: &mut Core,
+        entry: &raft::Entry,
+        waiters: Vec<Waiter>,
+    ) -> bool {
+        let entry_context =
+            EntryContext { entry, waiters: &waiters, context: self.reply_context(core) };
+        let Core { outbox, map, .. } = core;
+        let (hosted, before) = (self.apply_target(map), Machine::work_done());
+        let continuation = outbox.executor.apply(hosted, entry_context, &mut outbox.replies);
+        self.add_replay_cost(core, before);
+        let Some(continuation) = continuation else { return true };
+        self.suspend_work(SuspendedWork::Entry { entry: entry.clone(), waiters, continuation });
+        false
+    }
+
+    fn add_replay_cost(&mut self, core: &mut Core, before: u64) {
+        let work = Machine::work_done() - before;
+        self.durable.replay_instructions += work;
+        core.retention.recent_instructions += work;
+    }
+
+    pub(super) fn suspend_read(
+        &mut self,
+        round: ReadRound,
+        time: WallTime,
+        continuation: PausedRead,
+    ) {
+        self.suspend_work(SuspendedWork::Read { round, time, continuation });
+    }
+
+    fn suspend_work(&mut self, work: SuspendedWork) {
+        self.requests.suspension.work = Some(Box::new(work));
+    }
+
+    fn resume_suspended(&mut self, core: &mut Core, now: Time) {
+        if self.requests.suspension.notices.record_busy(now, core.long_commands.current_turn) {
+            core.long_commands.notices_due.push(self.group.base());
+        }
+        let heavy = HEAVY_AFTER_TIME_SLICES.saturating_mul(core.outbox.executor.limits.slice_work);
+        let may_resume = |work: &mut Box<SuspendedWork>| {
+            let call_work = match &**work {
+                SuspendedWork::Entry { continuation, .. } => continuation.executed_instructions(),
+                SuspendedWork::Read { continuation, .. } => continuation.executed_instructions(),
+            };
+            core.long_commands.may_resume(self.group, call_work > heavy)
+        };
+        let Some(work) = self.requests.suspension.work.take_if(may_resume) else { return };
+        self.requests.suspension.serves_reads_first = matches!(*work, SuspendedWork::Entry { .. });
+        match *work {
+            SuspendedWork::Entry { entry, waiters, continuation: rest } => {
+                let context = self.reply_context(core);
+                let entry_context = EntryContext { entry: &entry, waiters: &waiters, context };
+                let Core { outbox, map, .. } = core;
+                let (hosted, before) = (self.apply_target(map), Machine::work_done());
+                let rest =
+                    outbox.executor.resume_entry(hosted, entry_context, rest, &mut outbox.replies);
+                self.add_replay_cost(core, before);
+                match rest {
+                    Some(continuation) => {
+                        self.suspend_work(SuspendedWork::Entry { entry, waiters, continuation });
+                    }
+                    None => self.end_suspended_entry(core, now, &entry),
+                }
+            }
+            SuspendedWork::Read { round, time, continuation: rest } => {
+                self.answer_read_round(core, time, round, Some(rest));
+            }
+        }
+        if !self.machine.is_suspended() {
+            self.requests.suspension.finished_turn = Some(core.long_commands.current_turn);
+            core.long_commands.release_heavy_group(self.group);
+            let time = self.log_time(core, now);
+            self.machine.record_script_stop_time(time);
+        }
+    }
+
+    /// Detaches the clients from a suspended command. An entry keeps running, and its clients get `Unknown`. A read is
+    /// abandoned, and its batch is requeued.
+    pub(super) fn detach_suspended(&mut self, core: &mut Core) {
+        match self.requests.suspension.work.as_deref_mut() {
+            Some(SuspendedWork::Entry { waiters, continuation, .. }) => {
+                let waiters = std::mem::take(waiters);
+                let unanswered = waiters.get(continuation.answered_count()..).unwrap_or_default();
+                self.refuse_all(core, unanswered, Outcome::Unknown);
+            }
+            Some(SuspendedWork::Read { .. }) => self.end_suspension(core),
+            None => {}
+        }
+    }
+
+    /// Drops any suspended work, before the state is replaced or dropped.
+    pub(crate) fn abandon_suspended(&mut self, core: &mut Core) {
+        self.detach_suspended(core);
+        self.end_suspension(core);
+    }
+
+    fn end_suspension(&mut self, core: &mut Core) {
+        let Some(work) = self.requests.suspension.work.take() else { return };
+        core.long_commands.release_heavy_group(self.group);
+        match *work {
+            SuspendedWork::Entry { continuation, .. } => continuation.abandon(&mut self.machine),
+            SuspendedWork::Read { round, continuation, .. } => {
+                continuation.abandon(&mut self.machine);
+                self.requests.reads.put_back(round);
+            }
+        }
+    }
+
+    fn apply_target<'a>(&'a mut self, map: &'a sunstar_placement::ShardMap) -> ApplyTarget<'a> {
+        let Self { group, machine, slots, shard_master, .. } = self;
+        ApplyTarget { group: *group, machine, slots, shard_master, map }
+    }
+}

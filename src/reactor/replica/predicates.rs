@@ -1,0 +1,77 @@
+//! A replica's status checks: whether it is hosted here, and whether it may lead, serve and apply.
+
+use sunstar_base::{ClusterVersion, Index, NodeId};
+use sunstar_placement::ShardMap;
+
+use super::Replica;
+use crate::core::Core;
+use crate::state::membership::Presence;
+
+impl Replica {
+    /// Whether the replica is on this core, so that messages and clients reach it.
+    pub(crate) fn is_hosted(&self) -> bool {
+        matches!(self.membership.presence, Presence::Hosted | Presence::Leaving { .. })
+    }
+
+    /// Copies the group's preferred leader, members and members' epoch from a new map. With several lanes, also makes
+    /// every node learn of commits at once, since other lanes wait for them.
+    pub(crate) fn follow_map(&mut self, map: &ShardMap) {
+        let info = map.group(self.group);
+        self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
+        self.membership.epoch = info.map_or(0, |info| info.members_epoch);
+        self.membership.map_members = info.map(|info| info.members.clone()).unwrap_or_default();
+        if map.has_lanes(self.group) {
+            self.raft.count_everywhere();
+        }
+    }
+
+    pub(crate) fn is_quarantined(&self) -> bool {
+        self.divergence.quarantine.is_some()
+    }
+
+    /// Whether the replica leads and is not quarantined, so that decisions may be based on its state.
+    pub(crate) fn is_trusted_leader(&self) -> bool {
+        self.is_leader() && !self.is_quarantined()
+    }
+
+    /// Whether a received snapshot at `index` should replace the state. It must not be older than the newest local
+    /// snapshot, which would be loaded again after a restart.
+    pub(crate) fn wants_snapshot(&self, index: Index) -> bool {
+        let heals = self.is_quarantined() && index >= self.durable.snapshot_index;
+        self.raft.wants_snapshot(index) || heals
+    }
+
+    /// Whether requests wait for the next leader, or for a transfer to fail.
+    pub(crate) fn awaits_leader(&self) -> bool {
+        self.leadership.awaits_leader() || self.raft.transfer_target().is_some()
+    }
+
+    /// Whether the replica receives every entry of its group: it is a healthy voter, is not leaving, and knows its leader.
+    pub(crate) fn receives_all_entries(&self, node: NodeId) -> bool {
+        self.membership.is_staying()
+            && self.raft.leader().is_some()
+            && self.raft.configuration().voters.contains(&node)
+            && !self.is_quarantined()
+    }
+
+    /// Whether the replica must serve nothing, because after a forced recovery another group may own its slots.
+    pub(crate) fn is_fenced(&self, core: &Core) -> bool {
+        self.slots.is_fenced() || self.must_repeat_recovery(core.peers.versions.in_force)
+    }
+
+    /// Whether `Recovered` must be logged again, because the group was force-recovered under a version without slot
+    /// reconciliation, and the cluster has since been upgraded.
+    pub(crate) fn must_repeat_recovery(&self, in_force: ClusterVersion) -> bool {
+        self.slots.legacy_recovery().is_some() && in_force.rules().reconciles()
+    }
+
+    /// Whether committed entries wait for memory.
+    pub(crate) const fn waits_to_apply(&self) -> bool {
+        self.memory.apply_gate.stall.is_some() || self.memory.apply_gate.is_paused
+    }
+
+    /// Whether committed entries have waited for memory for at least an election timeout.
+    pub(crate) fn is_memory_stalled(&self) -> bool {
+        self.memory.apply_gate.stall.is_some_and(|stall| stall.has_timed_out)
+    }
+}

@@ -1,0 +1,100 @@
+//! Exponential backoff for a quarantined replica's requests for its leader's state.
+//!
+//! Each attempt sends a whole state over the network and writes it to the disk. Attempts may fail
+//! (the disk is full, or the state arrives too late to catch up from) or not help (the memory is
+//! corrupted again). Repeating them at full rate would burden the group's healthy members for
+//! nothing. So each attempt is followed by a pause, twice as long as the one before up to a bound,
+//! and the log's warnings become errors. The replica never gives up, because the obstacle may go
+//! away.
+
+use sunstar_base::{Micros, Time};
+
+/// The backoff after the first repair attempt, in election timeouts.
+const FIRST_BACKOFF_TIMEOUTS: u64 = 1;
+
+const BACKOFF_DOUBLINGS_MAX: u32 = 6;
+
+/// The number of attempts that repairing a diverged replica may normally take. Further ones are logged as errors.
+const NORMAL_ATTEMPTS_MAX: u32 = 3;
+
+/// One replica's attempts to take over its leader's state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RepairBackoff {
+    /// The number of repair snapshots requested in this quarantine and in those shortly before it.
+    attempts: u32,
+    /// The earliest time of the next request for a repair snapshot. It is postponed while an attempt is in flight.
+    next_attempt_at: Time,
+}
+
+impl RepairBackoff {
+    /// Records the start of a quarantine. Resets the backoff only if the last repair attempt was long ago.
+    pub(crate) fn begin(&mut self, now: Time, timeout: Micros) {
+        if now.since(self.next_attempt_at) >= backoff(BACKOFF_DOUBLINGS_MAX, timeout) {
+            *self = Self::default();
+        }
+    }
+
+    /// Restarts the backoff while a repair attempt is in flight, so that the delay counts from the attempt's end.
+    pub(crate) fn postpone(&mut self, now: Time, timeout: Micros) {
+        self.next_attempt_at = now + backoff(self.attempts, timeout);
+    }
+
+    /// Returns whether to ask for the state now, and counts the attempt if so.
+    pub(crate) fn try_attempt(&mut self, now: Time, timeout: Micros) -> bool {
+        if now < self.next_attempt_at {
+            return false;
+        }
+        self.attempts += 1;
+        self.postpone(now, timeout);
+        true
+    }
+
+    /// Returns the number of repair snapshots requested in this quarantine and in those shortly before it.
+    pub(crate) fn attempts(&self) -> u32 {
+        self.attempts
+    }
+
+    /// Whether healing has taken more attempts than it normally does.
+    pub(crate) fn needs_attention(&self) -> bool {
+        self.attempts > NORMAL_ATTEMPTS_MAX
+    }
+}
+
+/// The pause that follows attempt number `attempts`.
+fn backoff(attempts: u32, timeout: Micros) -> Micros {
+    let doublings = attempts.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
+    Micros(timeout.0.saturating_mul(FIRST_BACKOFF_TIMEOUTS << doublings))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Micros = Micros(10);
+
+    fn attempt_times(backoff: &mut RepairBackoff, during: std::ops::Range<u64>) -> Vec<u64> {
+        during.filter(|&now| backoff.try_attempt(Time(now), TIMEOUT)).collect()
+    }
+
+    #[test]
+    fn pauses_double_up_to_a_bound() {
+        let mut backoff = RepairBackoff::default();
+        backoff.begin(Time(1_000), TIMEOUT);
+        let times = attempt_times(&mut backoff, 1_000..4_800);
+        let pauses: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
+        assert_eq!(pauses, [10, 20, 40, 80, 160, 320, 640, 640, 640, 640]);
+        assert!(backoff.needs_attention());
+    }
+
+    #[test]
+    fn the_backoff_resets_only_after_a_quiet_period() {
+        let mut backoff = RepairBackoff::default();
+        assert_eq!(attempt_times(&mut backoff, 1_000..1_040), [1_000, 1_010, 1_030]);
+        backoff.begin(Time(1_100), TIMEOUT);
+        assert_eq!(attempt_times(&mut backoff, 1_100..1_181), [1_100, 1_180]);
+        backoff.postpone(Time(1_900), TIMEOUT);
+        assert!(!backoff.try_attempt(Time(2_059), TIMEOUT), "what was under way ended just now");
+        backoff.begin(Time(5_000), TIMEOUT);
+        assert_eq!(backoff.attempts(), 0);
+    }
+}

@@ -1,0 +1,102 @@
+//! The connections of blocked clients, which wait for an element or a lock.
+//!
+//! Waiters are part of a group's state. Only the route to each one's client is kept here, by the
+//! replica that answered its last call. If the route is lost, the client learns its result with its
+//! next renewal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::collections::VecMap;
+use sunstar_base::{ConnectionId, CoreId, GroupId, Micros, SessionId, Slot, WallTime};
+use sunstar_kv::{self as kv, Machine};
+use sunstar_txn::envelope::waiter_id;
+use sunstar_wire::client::WriteBatch;
+
+use crate::messages::requests::Origin;
+
+/// The reserved session ID of the frames by which a leader suspends blocked commands. No client ever gets it.
+pub(crate) const SUSPEND_SESSION: SessionId = SessionId(u64::MAX);
+
+/// How long the route to a blocked client is kept without renewal. By then its wait has ended or moved elsewhere.
+const ROUTE_TTL: Micros = Micros::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct BlockedClients {
+    routes: VecMap<GroupId, ClientRoutes>,
+    /// The other cores to which each open connection has sent writes, and which may hold its blocked commands.
+    forwarded_to: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
+}
+
+#[derive(Default)]
+struct ClientRoutes {
+    by_token: BTreeMap<u64, ClientRoute>,
+    /// When the expired routes to blocked clients were last removed.
+    swept_at: WallTime,
+}
+
+pub(crate) struct ClientRoute {
+    origin: Origin,
+    pub slot: Slot,
+    pub id: Vec<u8>,
+    renewed_at: WallTime,
+}
+
+impl BlockedClients {
+    /// Records the connection of the blocked command with this `token`, at log time `now`. Returns false if the call is
+    /// not a blocking command, since a script can imitate such a reply.
+    pub(super) fn add(
+        &mut self,
+        group: GroupId,
+        token: u64,
+        origin: Origin,
+        operation: kv::Operation<'_>,
+        now: WallTime,
+    ) -> bool {
+        let kv::Operation::Call { slot, call } = operation else { return false };
+        let Some(id) = waiter_id_of(call) else { return false };
+        let ClientRoutes { by_token, swept_at } = self.routes.entry(group).or_default();
+        by_token.insert(token, ClientRoute { origin, slot, id: id.to_vec(), renewed_at: now });
+        if now.0.abs_diff(swept_at.0) > ROUTE_TTL.0 {
+            by_token.retain(|_, route| now.0.abs_diff(route.renewed_at.0) <= ROUTE_TTL.0);
+            *swept_at = now;
+        }
+        true
+    }
+
+    /// Removes and returns the connection of a blocked command that has been served.
+    pub(super) fn take(&mut self, group: GroupId, token: u64) -> Option<Origin> {
+        self.routes.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
+    }
+
+    pub(crate) fn record_forwarded(&mut self, connection: ConnectionId, to: CoreId) {
+        self.forwarded_to.entry(connection).or_default().insert(to);
+    }
+
+    /// Removes and returns the cores that got writes from `connection`, and so must be notified when it closes.
+    pub(crate) fn take_forwarded(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
+        self.forwarded_to.remove(&connection).unwrap_or_default()
+    }
+
+    pub(crate) fn take_all_of(&mut self, origin: Origin) -> Vec<(GroupId, ClientRoute)> {
+        let all = self.routes.iter_mut().flat_map(|(&group, routes)| {
+            let own = routes.by_token.extract_if(.., move |_, route| route.origin == origin);
+            own.map(move |(_, route)| (group, route))
+        });
+        all.collect()
+    }
+}
+
+/// Suspends the blocked commands named in a frame of [`SUSPEND_SESSION`].
+#[cold]
+pub(super) fn suspend_blocked(machine: &mut Machine, batch: &WriteBatch<'_>) {
+    for operation in batch.operations() {
+        if let Some((slot, id)) = operation.slot().zip(waiter_id_of(operation.value)) {
+            machine.suspend_waiter(slot, id);
+        }
+    }
+}
+
+fn waiter_id_of(call: &[u8]) -> Option<&[u8]> {
+    waiter_id(&arguments_of(call)?)
+}

@@ -1,0 +1,192 @@
+//! Congestion control for slot exports: sends as fast as possible without delaying clients.
+//!
+//! A piece passes the same cores, links and disks as the commands of both groups' clients. So the time by which its
+//! acknowledgement is later than the fastest one is what those clients wait too. The bytes in flight may grow while that
+//! delay is small, and are halved when it is not. A minimum rate ends the move however busy the cluster is, but it
+//! keeps only a few pieces in flight: a link or a disk may be slower than that rate.
+//!
+//! Source: LEDBAT, RFC 6817, section 2.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{GroupId, Micros, Slot, Time};
+
+/// The bytes that may be sent per second whatever the delay.
+const BYTES_PER_SECOND_MIN: u64 = 16 << 20;
+
+/// The maximum bytes in flight when chunks are sent at the guaranteed minimum rate.
+const MIN_RATE_WINDOW_BYTES: u64 = 384 << 10;
+
+/// The time after which an unacknowledged chunk counts as lost, so that a failed destination blocks no other.
+const CHUNK_LOSS_TIMEOUT: Micros = Micros::from_secs(1);
+
+/// For how long unused credit of the minimum rate accumulates, since timers are coarse and turns may be long.
+const CREDIT_TIME_MAX: Micros = Micros::from_millis(20);
+
+/// The queueing delay that a slot move may cause, in addition to half of the fastest round trip.
+const QUEUE_DELAY_MAX: Micros = Micros::from_millis(2);
+
+/// The divisor N: the congestion window grows by 1/N of the bytes that are acknowledged in time.
+const WINDOW_GROWTH_DIVISOR: u64 = 8;
+
+const WINDOW_MAX: u64 = 4 << 20;
+
+/// The size up to which a chunk counts as small, meaning that round trips dominate its cost.
+const SMALL_CHUNK_BYTES: usize = 4 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct CongestionWindow {
+    /// Each slot's bytes in flight and their send time, which is `None` while the chunk waits for the slot's freeze.
+    chunks_in_flight: BTreeMap<Slot, (u64, Option<Time>)>,
+    /// The sum of the bytes in `chunks_in_flight`.
+    in_flight: u64,
+    /// The bytes that may be in flight without counting against the minimum rate.
+    size: u64,
+    /// When the window was last halved. Chunks that were in flight then do not halve it again.
+    halved_at: Time,
+    /// The fastest round trip to each new owner.
+    min_round_trips: BTreeMap<GroupId, Micros>,
+    /// When the minimum rate allows the next chunk.
+    next_send_at: Time,
+}
+
+impl CongestionWindow {
+    /// Returns the time until which no slot chunk may be sent, unless an acknowledgement arrives first.
+    pub(super) fn blocked_until(&self, now: Time) -> Option<Time> {
+        if self.in_flight >= self.size.max(MIN_RATE_WINDOW_BYTES) {
+            return Some(now + CREDIT_TIME_MAX);
+        }
+        (self.in_flight >= self.size && now < self.next_send_at).then_some(self.next_send_at)
+    }
+
+    /// Resets the rate limiter, so that the next chunk need not wait for the minimum rate.
+    pub(super) const fn reset_rate_limit(&mut self, now: Time) {
+        self.next_send_at = now;
+    }
+
+    /// Charges a slot's next chunk to the congestion window, once. A frozen slot's chunk cannot wait, so it is charged
+    /// before the freeze.
+    pub(super) fn reserve(&mut self, now: Time, slot: Slot, bytes: u64) {
+        if self.chunks_in_flight.contains_key(&slot) {
+            return;
+        }
+        if self.in_flight >= self.size {
+            let saved_since = Time(now.0.saturating_sub(CREDIT_TIME_MAX.0));
+            self.next_send_at = self.next_send_at.max(saved_since)
+                + Micros(bytes * 1_000_000 / BYTES_PER_SECOND_MIN);
+        }
+        self.in_flight += bytes;
+        self.chunks_in_flight.insert(slot, (bytes, None));
+    }
+
+    /// Records that a chunk is sent. A repeated chunk counts against the rate again.
+    pub(super) fn record_sent(&mut self, now: Time, slot: Slot, bytes: u64) {
+        let first_at = self.remove_in_flight(slot).map_or(now, |(_, sent_at)| sent_at);
+        self.reserve(now, slot, bytes);
+        self.chunks_in_flight.entry(slot).and_modify(|chunk| chunk.1 = Some(first_at));
+    }
+
+    /// Records that `destination` has logged the slot's latest chunk, and adjusts the window by the delay.
+    pub(super) fn record_ack(&mut self, now: Time, slot: Slot, destination: GroupId) {
+        let Some((bytes, sent_at)) = self.remove_in_flight(slot) else { return };
+        let took = now.since(sent_at);
+        let fastest = self.min_round_trips.entry(destination).or_insert(took);
+        *fastest = took.min(*fastest);
+        if took.0 <= fastest.0 + fastest.0 / 2 + QUEUE_DELAY_MAX.0 {
+            self.size = (self.size + bytes / WINDOW_GROWTH_DIVISOR).min(WINDOW_MAX);
+        } else if sent_at >= self.halved_at {
+            (self.size, self.halved_at) = (self.size / 2, now);
+        }
+    }
+
+    /// Stops tracking the chunks that have timed out, or whose slots are no longer migrating.
+    pub(super) fn retain(&mut self, now: Time, moves: impl Fn(&Slot) -> bool) {
+        self.chunks_in_flight.retain(|slot, (_, at)| {
+            moves(slot) && at.is_none_or(|at| now < at + CHUNK_LOSS_TIMEOUT)
+        });
+        self.in_flight = self.chunks_in_flight.values().map(|chunk| chunk.0).sum();
+    }
+
+    /// Stops counting a slot's chunk in flight. Returns its bytes and when it was sent.
+    fn remove_in_flight(&mut self, slot: Slot) -> Option<(u64, Time)> {
+        let &(bytes, Some(sent_at)) = self.chunks_in_flight.get(&slot)? else { return None };
+        self.chunks_in_flight.remove(&slot);
+        self.in_flight -= bytes;
+        Some((bytes, sent_at))
+    }
+}
+
+/// Counts recent small chunks. Round trips limit the rate of small slots, so more of them move concurrently.
+#[derive(Debug, Default)]
+pub(super) struct SmallChunkCounter(usize);
+
+impl SmallChunkCounter {
+    pub(super) const fn record(&mut self, bytes: usize) {
+        self.0 = if bytes <= SMALL_CHUNK_BYTES { self.0 + 1 } else { self.0 / 2 };
+    }
+
+    /// Falls back to the limit for large slots, because a chunk is overdue. Many slots in flight would swamp a slow core.
+    pub(super) const fn reset(&mut self) {
+        self.0 = 0;
+    }
+
+    /// How many slots may move at a time, between the limits for large and for small ones.
+    pub(super) fn slots_max(&self, (large, small): (usize, usize)) -> usize {
+        self.0.clamp(large, small)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    const CHUNK_BYTES: u64 = 64 << 10;
+
+    /// Sends for one second through a queue that drains `mib_per_s`. Returns the MiB sent, and the longest queueing
+    /// delay in the last half second.
+    fn simulate_link(mib_per_s: u64, extra_delay: fn(Time) -> u64) -> (u64, Micros) {
+        let (mut window, mut slots, mut in_flight) =
+            (CongestionWindow::default(), Slot::all(), VecDeque::new());
+        let (mut served_at, mut sent, mut longest) = (Time(0), 0, Micros(0));
+        for now in (0..1_000_000).step_by(50).map(Time) {
+            while let Some((_, slot)) = in_flight.pop_front_if(|it: &mut (Time, Slot)| it.0 <= now)
+            {
+                window.record_ack(now, slot, GroupId(2));
+            }
+            while window.blocked_until(now).is_none() {
+                let slot = slots.next().unwrap();
+                window.record_sent(now, slot, CHUNK_BYTES);
+                sent += CHUNK_BYTES;
+                served_at =
+                    served_at.max(now) + Micros(CHUNK_BYTES * 1_000_000 / (mib_per_s << 20));
+                in_flight.push_back((served_at + Micros(500 + extra_delay(now)), slot));
+                if now.0 > 500_000 {
+                    longest = longest.max(served_at.since(now));
+                }
+            }
+        }
+        (sent >> 20, longest)
+    }
+
+    #[test]
+    fn a_move_uses_what_is_free_and_keeps_queues_short() {
+        for capacity in [100, 500] {
+            let (sent, longest) = simulate_link(capacity, |_| 0);
+            assert!(sent > capacity * 2 / 3 && longest.0 < 5_000, "{sent} MiB, {longest:?}");
+        }
+    }
+
+    #[test]
+    fn no_long_queue_forms_before_a_link_that_is_slower_than_the_minimum_rate() {
+        let (sent, longest) = simulate_link(4, |_| 0);
+        assert!(sent == 4 && longest < Micros::from_millis(100), "{sent} MiB, {longest:?}");
+    }
+
+    #[test]
+    fn delays_slow_a_move_to_the_minimum_rate() {
+        let (sent, _) = simulate_link(500, |now| if now.0 > 10_000 { 20_000 } else { 0 });
+        assert!((16..20).contains(&sent), "{sent} MiB");
+    }
+}

@@ -1,0 +1,105 @@
+//! The queue of new owners that wait for a group to export their slots.
+//!
+//! One group may give slots to a thousand others, and exports only a few dozen at a time.
+//!
+//! ```text
+//!  new owner ── Pull ──▶ no place is free ── SlotQueued ──▶ it asks no more
+//!            ◀── Offer ── places are free, and are kept for it
+//!            ── Pull ──▶ export
+//! ```
+//!
+//! The new owner asks anew, because the capacity that its first request reported may be gone by its turn. A turn covers
+//! many slots of one owner, so that they share messages and log entries.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use sunstar_base::{GroupId, Micros, Slot, Time};
+
+/// How long export capacity stays reserved for a queued slot after it is granted.
+const RESERVATION_TTL: Micros = Micros::from_secs(1);
+
+/// How long a slot's grant stays valid. Over a slow path its request would otherwise always arrive too late.
+const GRANT_TTL: Micros = Micros::from_secs(5);
+
+/// A destination is granted exports once this many of its slots, or all of them, can start together.
+const GRANT_SLOTS_MIN: usize = 32;
+
+/// The slots that wait to be exported, and those that have been granted an export.
+#[derive(Debug, Default)]
+pub(super) struct ExportQueue {
+    /// The keys of `waiting`, in the order of their first requests.
+    order: VecDeque<GroupId>,
+    waiting: BTreeMap<GroupId, BTreeSet<Slot>>,
+    /// When each queued slot was granted an export that its destination has not used yet.
+    granted: BTreeMap<Slot, Time>,
+}
+
+impl ExportQueue {
+    /// Returns whether a requested slot may be exported now, given capacity for `free` exports. Otherwise queues it.
+    pub(super) fn admit(&mut self, taker: GroupId, slot: Slot, free: usize, now: Time) -> bool {
+        if self.granted.remove(&slot).is_some()
+            || self.order.is_empty() && free > self.reserved_count(now)
+        {
+            return true;
+        }
+        let slots = self.waiting.entry(taker).or_default();
+        if slots.is_empty() {
+            self.order.push_back(taker);
+        }
+        slots.insert(slot);
+        false
+    }
+
+    /// Grants exports to the first queued destination if `free` suffices. Returns that group and its slots, ascending.
+    pub(super) fn grant(&mut self, free: usize, now: Time) -> Option<(GroupId, Vec<Slot>)> {
+        self.granted.retain(|_, at| now < *at + GRANT_TTL);
+        let (&destination, free) =
+            (self.order.front()?, free.saturating_sub(self.reserved_count(now)));
+        let waiting = self.waiting.get_mut(&destination).expect("a queued owner has slots");
+        if free < waiting.len().min(GRANT_SLOTS_MIN) {
+            return None;
+        }
+        let slots: Vec<Slot> = std::iter::from_fn(|| waiting.pop_first()).take(free).collect();
+        if waiting.is_empty() {
+            self.waiting.remove(&destination);
+            self.order.pop_front();
+        }
+        self.granted.extend(slots.iter().map(|&slot| (slot, now)));
+        Some((destination, slots))
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.order.is_empty()
+    }
+
+    /// Whether a slot is queued or has a recent grant.
+    pub(super) fn contains(&self, destination: GroupId, slot: Slot, now: Time) -> bool {
+        self.waiting.get(&destination).is_some_and(|slots| slots.contains(&slot))
+            || self.granted.get(&slot).is_some_and(|&at| now < at + RESERVATION_TTL)
+    }
+
+    fn reserved_count(&self, now: Time) -> usize {
+        self.granted.values().filter(|&&at| now < at + RESERVATION_TTL).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn owners_get_turns_in_order_and_a_silent_one_holds_up_nobody() {
+        let (mut turns, slots) = (ExportQueue::default(), Slot::all().take(4).collect::<Vec<_>>());
+        let (first, second, now) = (GroupId(9), GroupId(2), Time(0));
+        assert!(turns.admit(first, slots[0], 1, now));
+        assert!(!turns.admit(first, slots[1], 0, now) && !turns.admit(first, slots[2], 0, now));
+        assert!(!turns.admit(second, slots[3], 1, now), "it does not pass the queue");
+        assert_eq!(turns.grant(1, now), None, "the slots of one owner go together");
+        assert_eq!(turns.grant(2, now), Some((first, slots[1..3].to_vec())));
+        assert_eq!(turns.grant(2, now), None, "both places are kept");
+        let later = now + RESERVATION_TTL;
+        assert_eq!(turns.grant(2, later), Some((second, vec![slots[3]])));
+        assert!(!turns.contains(first, slots[1], later), "so it is offered again");
+        assert!(turns.admit(first, slots[1], 0, later), "a late request keeps its turn");
+    }
+}

@@ -1,0 +1,225 @@
+//! The fetch of one slot: the requested chunk, whether it has arrived, and the capacity reserved for the slot.
+
+use sunstar_base::backoff::Backoff;
+use sunstar_base::{GroupId, Index, Micros, Time};
+use sunstar_kv::Import;
+
+use super::effects::MoveEffects;
+use super::import_budget::{INITIAL_RESERVATION_MAX, ImportBudget};
+use super::source::SourceGroup;
+use super::view::View;
+use crate::planted::{PlantedBug, is_planted};
+
+/// How long a leader waits for a control entry to be applied, or for capacity, before it checks again.
+pub(super) const RECHECK_DELAY: Micros = Micros::from_millis(100);
+
+/// The backoff between requests for a slot that the source has queued. These retries only matter if the source has lost
+/// its queue and its offers are lost too.
+const QUEUED_BACKOFF: Backoff = Backoff::from_millis(4_000, 16_000);
+
+/// How many probes may go unanswered before other nodes are asked who leads the old and the new owner.
+const PROBES_BEFORE_LOOKUP: u32 = 3;
+
+/// How long a chunk may be overdue before its fetch is dropped in favour of other slots.
+const OVERDUE_FETCH_TIMEOUT: Micros = Micros::from_secs(1);
+
+/// How often a logged chunk may be rejected by the state machine before the import restarts.
+const REJECTED_CHUNKS_MAX: u32 = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct SlotFetch {
+    /// The group that has the slot.
+    pub from: GroupId,
+    /// Whether the source group has frozen the slot, so that no group serves it.
+    pub is_frozen: bool,
+    /// The epoch of the move, as carried by the last chunk.
+    pub epoch: Option<u64>,
+    /// The requested chunk, as the log index that identifies the import and the chunk's number. `None` before a request.
+    requested_chunk: Option<(Index, u64)>,
+    /// When the chunk was last requested.
+    pub asked_at: Time,
+    /// Since when the chunk has been overdue.
+    overdue_at: Option<Time>,
+    /// Whether the source group has reported that the slot is in its export queue.
+    is_queued: bool,
+    /// How often the chunk was requested.
+    tries: u32,
+    /// Whether the requested chunk has arrived and was proposed.
+    is_received: bool,
+    /// How often the requested chunk was logged but rejected by the state machine.
+    rejections: u32,
+    /// The bytes still to be received, according to the source group.
+    expected_bytes: u64,
+    reserved_bytes: u64,
+    /// The bytes by which the last reservation for the slot fell short.
+    shortfall: u64,
+    /// The reserved bytes used by the received chunk, until it is applied.
+    unapplied_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FetchStep {
+    Wait,
+    RequestChunk {
+        /// Whether the source group is silent, so that the request goes by all paths.
+        by_all_paths: bool,
+        /// The bytes reserved for the slot.
+        capacity: u64,
+    },
+    /// Restart the import, because the state machine keeps rejecting the chunks.
+    Restart,
+    /// Serve the slot, which has arrived whole.
+    ServeSlot,
+}
+
+impl SlotFetch {
+    pub(super) fn new(from: GroupId) -> Self {
+        Self { from, ..Self::default() }
+    }
+
+    /// Returns the bytes reserved for the slot, including those of the chunk being applied.
+    pub(super) const fn total_reserved(&self) -> u64 {
+        self.reserved_bytes + self.unapplied_bytes
+    }
+
+    pub(super) const fn shortfall(&self) -> u64 {
+        self.shortfall
+    }
+
+    /// Whether the slot's chunk has not come in time.
+    pub(super) const fn is_overdue(&self) -> bool {
+        self.overdue_at.is_some()
+    }
+
+    /// Whether the fetch has been overdue long enough to be dropped in favour of other slots.
+    pub(super) fn has_timed_out(&self, now: Time) -> bool {
+        self.overdue_at.is_some_and(|at| now >= at + OVERDUE_FETCH_TIMEOUT)
+    }
+
+    /// Records that the source group has queued the request for the first chunk.
+    pub(super) fn mark_queued(&mut self) {
+        if !self.is_received && self.requested_chunk.is_some_and(|(_, number)| number == 0) {
+            (self.is_queued, self.overdue_at) = (true, None);
+        }
+    }
+
+    /// Resets the backoff, because the source group has signalled that it awaits a request for the slot.
+    pub(super) fn reset_backoff(&mut self) {
+        if std::mem::take(&mut self.is_queued) {
+            self.requested_chunk = None;
+        }
+        self.tries = self.tries.min(1);
+    }
+
+    /// Reserves from `budget` the capacity that the rest of the slot needs. Returns whether all of it is reserved.
+    fn try_reserve(&mut self, budget: &mut ImportBudget) -> bool {
+        let wanted = self.expected_bytes.max(budget.initial_bytes());
+        if self.reserved_bytes < wanted && budget.reserve(wanted - self.reserved_bytes) {
+            self.reserved_bytes = wanted;
+        }
+        self.shortfall = wanted.saturating_sub(self.reserved_bytes);
+        self.shortfall == 0
+    }
+
+    /// Tries to reserve the `bytes` that the source needs before it sends more. Returns whether they are newly
+    /// reserved, in which case the chunk must be requested again at once.
+    pub(super) fn try_reserve_more(&mut self, bytes: u64, budget: &mut ImportBudget) -> bool {
+        let known = self.reserved_bytes >= bytes;
+        (self.expected_bytes, self.is_queued) = (bytes, false);
+        let newly_reserved = !known && self.try_reserve(budget);
+        if newly_reserved {
+            self.requested_chunk = None;
+        }
+        newly_reserved
+    }
+
+    /// Records a received chunk. Returns whether it is the requested one, which the caller then proposes.
+    pub(super) fn accept_chunk(&mut self, chunk_id: (Index, u64), bytes: u64) -> bool {
+        if self.requested_chunk != Some(chunk_id) || std::mem::replace(&mut self.is_received, true)
+        {
+            return false;
+        }
+        self.is_queued = false;
+        // The source may send more than it announced. The copy continues as long as more capacity can be reserved.
+        let unforeseen = bytes.saturating_sub(self.expected_bytes);
+        self.expected_bytes = self.expected_bytes.saturating_sub(bytes);
+        let needed = self.expected_bytes.max(INITIAL_RESERVATION_MAX);
+        let kept = self.reserved_bytes.min(needed).saturating_sub(unforeseen);
+        (self.reserved_bytes, self.unapplied_bytes) = (kept, self.reserved_bytes - kept);
+        true
+    }
+
+    /// Decides the next step in fetching a slot whose import progress is `arrival`.
+    pub(super) fn step(
+        &mut self,
+        view: View<'_>,
+        arrival: Import,
+        budget: &mut ImportBudget,
+        source: &mut SourceGroup,
+        now: Time,
+        effects: &mut MoveEffects,
+    ) -> FetchStep {
+        let was_denied = self.reserved_bytes < self.expected_bytes && !self.is_received;
+        if self.try_reserve(budget) && was_denied {
+            // Request again at once, because the source group is waiting for this reservation.
+            self.requested_chunk = None;
+        }
+        let has_room = self.reserved_bytes > 0;
+        let is_urgent = self.is_frozen && !is_planted(PlantedBug::FrozenAwaitsMemory);
+        if !is_urgent && (!has_room || view.resources.disk_full) {
+            // Poll for capacity. The fetch is also retried whenever any chunk arrives.
+            effects.wake(now + RECHECK_DELAY);
+            return FetchStep::Wait;
+        }
+        let chunk_id = (arrival.id, arrival.next);
+        let (due, mut probe) = (self.asked_at + self.timeout(source), 0);
+        if self.requested_chunk != Some(chunk_id) {
+            (self.requested_chunk, self.tries, self.rejections, self.is_received) =
+                (Some(chunk_id), 0, 0, false);
+            (self.unapplied_bytes, self.overdue_at, self.is_queued) = (0, None, false);
+        } else if now < due {
+            effects.wake(due);
+            return FetchStep::Wait;
+        } else if self.is_received && view.has_pending_control {
+            effects.wake(now + RECHECK_DELAY);
+            return FetchStep::Wait;
+        } else if self.is_received {
+            self.rejections += 1;
+        } else if !self.is_queued {
+            self.overdue_at.get_or_insert(now);
+            match source.allow_retry(self.asked_at, now) {
+                Ok(number) => probe = number,
+                Err(probe_at) => {
+                    effects.wake(probe_at);
+                    return FetchStep::Wait;
+                }
+            }
+        }
+        (self.asked_at, self.is_received, self.is_queued) = (now, false, false);
+        self.tries = self.tries.saturating_add(1);
+        effects.wake(now + self.timeout(source));
+        if probe > 0 && probe.is_multiple_of(PROBES_BEFORE_LOOKUP) {
+            effects.query_leader(self.from);
+            // Querying this group announces its leader to all nodes, in case responses went to the previous leader.
+            effects.query_leader(view.group);
+        }
+        if self.rejections >= REJECTED_CHUNKS_MAX {
+            FetchStep::Restart
+        } else if arrival.round_done && arrival.is_final {
+            self.is_received = true;
+            FetchStep::ServeSlot
+        } else {
+            // The source is usually just busy, so the first retry for a slot that is not frozen takes the usual path.
+            FetchStep::RequestChunk {
+                by_all_paths: probe > u32::from(!self.is_frozen),
+                capacity: self.reserved_bytes.max(1),
+            }
+        }
+    }
+
+    /// Returns the timeout of the last chunk request.
+    fn timeout(&self, source: &SourceGroup) -> Micros {
+        let repeats = self.tries.saturating_sub(1);
+        if self.is_queued { QUEUED_BACKOFF.after(repeats) } else { source.timeout(repeats) }
+    }
+}

@@ -1,0 +1,403 @@
+//! All outgoing snapshot transfers of a core.
+//!
+//! ```text
+//!              acknowledged           sent       produced
+//!   gone ──────┤ kept: on their way ──┤ to go again ┤ ─ still in the stream ─▶
+//!              └─────────────────── window ─────────┘
+//! ```
+//!
+//! Pieces are kept until the follower has them, so that a transfer survives its link: pieces that were in flight when
+//! the link was reset are resent. The follower's acknowledgements are authoritative. The number of transfers is
+//! limited, which bounds the bytes in flight, and so is the size of their states, which bounds the memory that they
+//! keep while it is overwritten. A follower beyond these limits asks again by itself.
+//!
+//! An event-loop turn sends a piece or two, whatever the number of transfers. A node that does not answer is sent no
+//! more than a window, because Raft's messages wait behind those pieces on the same link. The [`Window`] follows the
+//! link's speed, and the size of the pieces follows the window.
+
+use std::collections::VecDeque;
+use std::ops::{Range, RangeInclusive};
+
+use sunstar_base::collections::{VecMap, VecSet};
+use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
+use sunstar_kv::Machine;
+use sunstar_raft::hosting::Window;
+use sunstar_wire::peer::PeerBody;
+
+use super::stream::{CHUNK_BYTES, SnapshotStream};
+use crate::messages::chunk::ChunkAck;
+use crate::peers::Peers;
+use crate::state::memory::image_cost::{Cost, IDLE_TIMEOUT, ImageUse};
+
+const TRANSFERS_MAX: usize = 8;
+
+/// The approximate snapshot bytes sent per event-loop turn: a fraction of a millisecond of work.
+const BYTES_PER_TURN: usize = CHUNK_BYTES;
+
+/// How many bytes one node may leave unacknowledged. Beyond that it is sent only one chunk of each transfer.
+const WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=4 * CHUNK_BYTES as u64;
+
+/// The fewest chunks that fill a window, so that the link is busy while one is acknowledged.
+const WINDOW_CHUNKS_MIN: usize = 4;
+
+/// The time without an acknowledgement after which chunks are resent.
+const RESEND_AFTER: Micros = Micros::from_secs(1);
+
+/// The time without an acknowledgement after which a transfer is abandoned.
+const TRANSFER_TIMEOUT: Micros = Micros::from_secs(10);
+
+/// The state of a transfer after an acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransferProgress {
+    Continues,
+    /// The follower has the whole snapshot.
+    Finished,
+    Failed,
+}
+
+/// A chunk of a snapshot file that the follower is not known to have.
+struct UnackedChunk {
+    offset: u64,
+    bytes: Vec<u8>,
+    is_last: bool,
+    /// When the chunk was first sent, and the bytes then in flight to its node, including its own.
+    sent_at: Time,
+    in_flight_bytes: u64,
+}
+
+impl UnackedChunk {
+    fn end(&self) -> u64 {
+        self.offset + self.bytes.len() as u64
+    }
+}
+
+/// The flow control state of the link to one node.
+#[derive(Clone, Copy)]
+struct LinkWindow {
+    /// The bytes of all transfers that the node has not acknowledged.
+    unacked_bytes: u64,
+    window_bytes: u64,
+    chunk_bytes_max: usize,
+}
+
+/// A snapshot on its way to one follower. Ends with the term of the leader that sends it.
+struct Transfer {
+    /// Identifies the transfer among all that this process makes.
+    id: u64,
+    /// The leader's term when the transfer began.
+    term: Term,
+    stream: SnapshotStream,
+    /// The bytes read from `stream` so far, which is the next chunk's offset.
+    produced_bytes: u64,
+    is_stream_done: bool,
+    /// The chunks that the follower is not known to have, in order, without gaps up to `produced_bytes`.
+    chunks: VecDeque<UnackedChunk>,
+    /// How many of `chunks`, from the first on, are in flight as far as is known.
+    sent_count: usize,
+    /// The offset of the last gap that the follower reported and that was resent. Every chunk after a lost one brings
+    /// the same report, so it is resent only once.
+    resent_gap: Option<u64>,
+    /// When the follower's last acknowledgement arrived, or else when the transfer began.
+    acked_at: Time,
+}
+
+impl Transfer {
+    /// The offset below which the follower has acknowledged everything. Never falls.
+    fn acked_offset(&self) -> u64 {
+        self.chunks.front().map_or(self.produced_bytes, |chunk| chunk.offset)
+    }
+
+    /// The bytes that were taken out of the stream and that the follower is not known to have.
+    fn unacked_bytes(&self) -> u64 {
+        self.produced_bytes - self.acked_offset()
+    }
+
+    fn has_chunk_to_send(&self, link: LinkWindow) -> bool {
+        let may_send = link.unacked_bytes < link.window_bytes || self.chunks.is_empty();
+        self.sent_count < self.chunks.len() || !self.is_stream_done && may_send
+    }
+
+    fn next_chunk(&mut self, now: Time, link: LinkWindow) -> Option<&UnackedChunk> {
+        if !self.has_chunk_to_send(link) {
+            return None;
+        }
+        if self.sent_count == self.chunks.len() {
+            let (bytes, is_last) = self.stream.next_chunk_within(link.chunk_bytes_max);
+            let in_flight_bytes = link.unacked_bytes + bytes.len() as u64;
+            let chunk = UnackedChunk {
+                offset: self.produced_bytes,
+                bytes,
+                is_last,
+                sent_at: now,
+                in_flight_bytes,
+            };
+            self.produced_bytes = chunk.end();
+            self.is_stream_done = is_last;
+            self.chunks.push_back(chunk);
+        }
+        self.sent_count += 1;
+        self.chunks.get(self.sent_count - 1)
+    }
+
+    /// Handles the follower's acknowledgement that it has exactly the bytes below `next_offset`.
+    fn handle_ack(&mut self, next_offset: u64, now: Time, window: &mut Window) -> TransferProgress {
+        if next_offset == 0 && self.acked_offset() > 0 {
+            // The follower has restarted and lost its chunks, and the leader has already discarded them.
+            return TransferProgress::Failed;
+        }
+        if next_offset > self.produced_bytes || next_offset < self.acked_offset() {
+            return TransferProgress::Continues;
+        }
+        self.acked_at = now;
+        if next_offset == self.acked_offset() {
+            self.resend_gap(next_offset);
+        }
+        while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.end() <= next_offset) {
+            // Ignore the last chunk's round trip, because its acknowledgement also waits for the follower's disk.
+            if !chunk.is_last {
+                window.acknowledged(now, chunk.sent_at, chunk.in_flight_bytes);
+            }
+            self.sent_count = self.sent_count.saturating_sub(1);
+        }
+        let finished = self.is_stream_done && self.chunks.is_empty();
+        if finished { TransferProgress::Finished } else { TransferProgress::Continues }
+    }
+
+    /// Resends the chunks from `next_offset` on, once for each gap.
+    fn resend_gap(&mut self, next_offset: u64) {
+        if self.resent_gap != Some(next_offset) {
+            self.resent_gap = Some(next_offset);
+            self.sent_count = 0;
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct OutgoingSnapshots {
+    /// The transfers by group and follower; at most `TRANSFERS_MAX`.
+    in_flight: VecMap<(GroupId, NodeId), Transfer>,
+    /// The window of each node that has a transfer in flight.
+    windows: VecMap<NodeId, Window>,
+    /// When to next check for unresponsive followers; set while any snapshot transfer is active.
+    timeout_check_at: Option<Time>,
+    /// The transfer that sent the last chunk, for round-robin scheduling.
+    last_served: Option<(GroupId, NodeId)>,
+    /// Whether chunks remain that exceeded the limit of the last event-loop turn.
+    has_unsent_chunks: bool,
+    /// The streams of ended transfers, until they are freed.
+    ended_streams: Vec<SnapshotStream>,
+    /// The transfers that were aborted for using too much memory, and have not succeeded since.
+    aborted_transfers: VecSet<(GroupId, NodeId)>,
+}
+
+/// The most bytes of state that all transfers together may hold. A single transfer may exceed it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RetainedBytesMax(pub u64);
+
+impl OutgoingSnapshots {
+    pub(super) fn is_empty(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    /// Whether the limits forbid another transfer, of a state of `bytes` bytes.
+    pub(crate) fn is_full(&self, bytes: u64, RetainedBytesMax(max): RetainedBytesMax) -> bool {
+        let exceeds_limit = !self.is_empty() && self.retained_bytes_max() + bytes > max;
+        exceeds_limit || self.in_flight.len() >= TRANSFERS_MAX
+    }
+
+    /// Returns an upper bound on the bytes of state that outgoing snapshots keep in memory.
+    pub(super) fn retained_bytes_max(&self) -> u64 {
+        self.in_flight.values().map(|transfer| transfer.stream.retained_bytes_max()).sum()
+    }
+
+    /// Appends to `costs` the copy-on-write memory of each snapshot being sent, remeasuring `pages`.
+    pub(super) fn measure_image_costs<'a>(
+        &mut self,
+        now: Time,
+        state: &impl Fn(GroupId) -> Option<&'a Machine>,
+        pages: &Range<usize>,
+        costs: &mut Vec<Cost>,
+    ) {
+        for (key @ &(group, to), Transfer { stream, acked_at, .. }) in &mut self.in_flight {
+            let (bytes, bytes_max) =
+                (stream.measure(state(group), pages), stream.retained_bytes_max());
+            let is_pinned =
+                self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
+            costs.push(Cost { group, used_for: ImageUse::Member(to), bytes, bytes_max, is_pinned });
+        }
+    }
+
+    pub(crate) fn abort_for_memory(&mut self, key: (GroupId, NodeId)) {
+        self.end_transfer(|other, _| *other == key);
+        self.aborted_transfers.insert(key);
+    }
+
+    pub(crate) fn contains(&self, group: GroupId, to: NodeId) -> bool {
+        self.in_flight.contains_key(&(group, to))
+    }
+
+    /// Starts a transfer, whose chunks are then sent by `send`.
+    pub(crate) fn start(
+        &mut self,
+        now: Time,
+        (group, to): (GroupId, NodeId),
+        transfer: u64,
+        term: Term,
+        stream: SnapshotStream,
+        election_timeout: Micros,
+    ) {
+        let free = self.in_flight.len() < TRANSFERS_MAX;
+        assert!(free && !self.contains(group, to), "{group} to {to}: not to begin");
+        let outgoing = Transfer {
+            id: transfer,
+            term,
+            stream,
+            produced_bytes: 0,
+            is_stream_done: false,
+            chunks: VecDeque::new(),
+            sent_count: 0,
+            resent_gap: None,
+            acked_at: now,
+        };
+        self.in_flight.insert((group, to), outgoing);
+        self.windows.entry(to).or_insert(Window::new(WINDOW_BYTES, election_timeout));
+        self.timeout_check_at.get_or_insert(now + RESEND_AFTER);
+    }
+
+    /// Sends chunks round-robin across the transfers, as far as the windows and `BYTES_PER_TURN` allow.
+    pub(crate) fn send(&mut self, now: Time, peers: &mut Peers) {
+        let mut left = BYTES_PER_TURN;
+        self.has_unsent_chunks = false;
+        while let Some(key) = self.next_to_send(peers) {
+            if left == 0 {
+                self.has_unsent_chunks = true;
+                return;
+            }
+            self.last_served = Some(key);
+            left = left.saturating_sub(self.send_chunk(now, key, peers));
+        }
+    }
+
+    /// The next transfer, round robin, that has a chunk to send.
+    fn next_to_send(&self, peers: &Peers) -> Option<(GroupId, NodeId)> {
+        let if_ready = |(key, transfer): (&(GroupId, NodeId), &Transfer)| {
+            let is_ready = peers.is_up(key.1) && transfer.has_chunk_to_send(self.link_to(key.1));
+            is_ready.then_some(*key)
+        };
+        let mut later =
+            self.in_flight.iter().skip_while(|&(&key, _)| Some(key) <= self.last_served);
+        later.find_map(if_ready).or_else(|| self.in_flight.iter().find_map(if_ready))
+    }
+
+    /// Returns the flow control state for `node`, which must have a snapshot transfer in flight.
+    fn link_to(&self, node: NodeId) -> LinkWindow {
+        let transfers = || self.in_flight.iter().filter(|((_, to), _)| *to == node);
+        let unacked_bytes = transfers().map(|(_, transfer)| transfer.unacked_bytes()).sum();
+        let window_bytes = self.windows[&node].bytes();
+        let chunk_count = transfers().count().max(WINDOW_CHUNKS_MIN);
+        // A fast link takes chunks whole, which saves copying them.
+        let narrow =
+            usize::try_from(window_bytes).ok().filter(|_| window_bytes < *WINDOW_BYTES.end());
+        let chunk_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / chunk_count);
+        LinkWindow { unacked_bytes, window_bytes, chunk_bytes_max }
+    }
+
+    /// Sends the next chunk of a transfer. Returns how long it was.
+    fn send_chunk(&mut self, now: Time, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
+        let (link, (group, to)) = (self.link_to(key.1), key);
+        let Some(outgoing) = self.in_flight.get_mut(&key) else { return 0 };
+        let (transfer, term) = (outgoing.id, outgoing.term);
+        let (index, covered) = (outgoing.stream.meta.index, outgoing.stream.meta.term);
+        let Some(next) = outgoing.next_chunk(now, link) else { return 0 };
+        let (offset, last, data) = (next.offset, next.is_last, &next.bytes[..]);
+        let chunk = PeerBody::SnapshotChunk { transfer, index, term: covered, offset, last, data };
+        peers.send_body(to, group, term, &chunk);
+        // Use one frame per chunk. Chunks in one frame arrive together, which would inflate the measured round trip.
+        peers.end_frame(to, group);
+        data.len()
+    }
+
+    /// Takes a follower's acknowledgement, and ends the transfer if it has finished or failed.
+    pub(crate) fn handle_ack(
+        &mut self,
+        now: Time,
+        (group, from): (GroupId, NodeId),
+        ack: ChunkAck,
+    ) -> TransferProgress {
+        let Some(transfer) = self.in_flight.get_mut(&(group, from)) else {
+            return TransferProgress::Continues;
+        };
+        if transfer.id != ack.transfer {
+            return TransferProgress::Continues;
+        }
+        let window = self.windows.get_mut(&from).expect("a transfer has a window");
+        let progress = if ack.failed {
+            TransferProgress::Failed
+        } else {
+            transfer.handle_ack(ack.next_offset, now, window)
+        };
+        if progress == TransferProgress::Finished {
+            self.aborted_transfers.remove(&(group, from));
+        }
+        if progress != TransferProgress::Continues {
+            self.end_transfer(|key, _| *key == (group, from));
+        }
+        progress
+    }
+
+    /// Marks the chunks in flight to `node` for resending, after its link was reset.
+    pub(crate) fn reset(&mut self, node: NodeId) {
+        for (_, transfer) in self.in_flight.iter_mut().filter(|((_, to), _)| *to == node) {
+            transfer.sent_count = 0;
+        }
+    }
+
+    /// Ends the snapshot transfers of `group`, except those started in `leads_in`, the term that this node leads.
+    pub(crate) fn end_other_terms(&mut self, group: GroupId, leads_in: Option<Term>) {
+        if !self.is_empty() {
+            self.end_transfer(|key, transfer| key.0 == group && Some(transfer.term) != leads_in);
+        }
+    }
+
+    /// Ends the transfers that `ends` selects, and returns their groups and followers.
+    fn end_transfer(
+        &mut self,
+        ends: impl Fn(&(GroupId, NodeId), &Transfer) -> bool,
+    ) -> Vec<(GroupId, NodeId)> {
+        let ended = self.in_flight.take_if(|key, transfer| ends(key, transfer)).into_iter();
+        let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
+        self.ended_streams.extend(streams);
+        self.windows.retain(|node, _| self.in_flight.keys().any(|(_, to)| to == node));
+        keys
+    }
+
+    pub(super) fn take_ended(&mut self) -> Vec<SnapshotStream> {
+        std::mem::take(&mut self.ended_streams)
+    }
+
+    /// Resends to silent followers, and gives up on those that have been silent for long. Returns
+    /// the transfers given up.
+    pub(crate) fn check_timeouts(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
+        if self.timeout_check_at.is_none_or(|at| now < at) {
+            return Vec::new();
+        }
+        let silent = |transfer: &Transfer| now.since(transfer.acked_at);
+        let lost = self.end_transfer(|_, transfer| silent(transfer) >= TRANSFER_TIMEOUT);
+        for transfer in self.in_flight.values_mut() {
+            // Resend with exponential backoff. Otherwise a slow link would fill up with duplicates.
+            if (silent(transfer).0 / RESEND_AFTER.0).is_power_of_two() {
+                transfer.sent_count = 0;
+            }
+        }
+        self.timeout_check_at = (!self.is_empty()).then(|| now + RESEND_AFTER);
+        lost
+    }
+
+    /// Returns when `send` or `check_timeouts` next has work to do.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        if self.has_unsent_chunks { Some(Time(0)) } else { self.timeout_check_at }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,46 @@
+//! How long a core's log may grow before snapshots cut it.
+//!
+//! A snapshot writes the whole state. After a fixed amount of log, a large state would be written many times for each
+//! byte of the clients'. So the log may be as long as the state is large, and snapshots then write about as much as the
+//! log does. Source: Ongaro's thesis, section 5.1.2.
+//!
+//! Only a snapshot can free the log, so a long log must never take the room that snapshots need.
+
+use super::lagging_followers::update_lagging_followers;
+use crate::core::Core;
+use crate::host::Host;
+use crate::state::snapshots::throttle::BYTES_PER_LOGGED_BYTE;
+
+/// Decides from the volume's `free_bytes` how long the log may grow, and removes the spare segments beyond that.
+pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
+    let core = &mut host.core;
+    // Leave disk space for all cores to write a snapshot at once while their logs keep growing.
+    let logs = core.config.base_log_bytes().saturating_mul(core.config.smp.into());
+    let needed = size_with_log_growth(core.node_usage()).saturating_add(logs);
+    core.retention.has_disk_space = free_bytes > needed;
+    update_lagging_followers(host);
+    let files_max = size_with_log_growth(segments_max(&host.core));
+    host.core.persistence.remove_spare_segments(files_max);
+}
+
+/// Whether the log has too many segments, so that the oldest is to be freed. Those that are kept for followers do not
+/// count, since no snapshot would free them.
+pub(super) fn is_log_too_long(core: &Core) -> bool {
+    let log = core.persistence.log();
+    let segments = log.live_segments() - log.retained_segments();
+    segments as u64 > segments_max(core)
+}
+
+/// Returns how many log segments the state's size justifies; 0 if the disk lacks space for a long log.
+pub(super) const fn segment_budget(core: &Core) -> u64 {
+    if core.retention.has_disk_space { core.usage.state / core.config.segment_bytes } else { 0 }
+}
+
+fn segments_max(core: &Core) -> u64 {
+    segment_budget(core).max(core.config.live_segments_max as u64)
+}
+
+/// Returns a state's `size` plus the log growth during a rate-limited snapshot of it.
+const fn size_with_log_growth(size: u64) -> u64 {
+    size.saturating_add(size / BYTES_PER_LOGGED_BYTE)
+}

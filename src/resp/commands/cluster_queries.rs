@@ -1,0 +1,112 @@
+//! Commands that the brokers of Pub/Sub carry to every gateway of the cluster (`schema/pubsub.md`, request 7).
+//!
+//! Releases before cluster version 6 treat each as a form of `CLIENT`. So the other commands use words that `CLIENT`
+//! does not accept.
+
+use sunstar_wire::pubsub::{Batch, PubSubReply, Request};
+use sunstar_wire::resp::RequestParser;
+
+use super::client_list::serve_client_query;
+use super::script_kill::serve_kill;
+use crate::context::Context;
+use crate::gateway::Gateway;
+use crate::node::NodeStats;
+use crate::protocol::{Args, IN_PLACE_LIMITS, encode_request};
+use crate::pubsub::BatchLimits;
+
+/// Answers each request of a batch from the broker. `stats` returns this core's current statistics.
+pub(crate) fn serve_broker_batch(
+    gateway: &mut Gateway,
+    batch: &Batch,
+    stats: &dyn Fn() -> NodeStats,
+) -> Vec<PubSubReply> {
+    let mut left = BatchLimits::new(&gateway.cx);
+    let answers = batch.requests().map(|request| match request {
+        Request::Command(caller, command) => execute_forwarded(gateway, caller, command, stats),
+        _ => gateway.pubsub.serve_broker_request(&mut gateway.cx, request, &mut left),
+    });
+    answers.collect()
+}
+
+/// Executes a forwarded command on this core. The node of the client `caller` has authorized it.
+fn execute_forwarded(
+    gateway: &mut Gateway,
+    caller: u64,
+    command: &[u8],
+    stats: &dyn Fn() -> NodeStats,
+) -> PubSubReply {
+    let mut parser = RequestParser::default();
+    let is_whole = parser.step(command, &IN_PLACE_LIMITS).is_ok();
+    let args = Args::new(&parser, command);
+    if !is_whole || args.len() < 2 {
+        PubSubReply::default()
+    } else if args.is_word(0, "client") {
+        serve_client_query(gateway, caller, args)
+    } else if args.is_word(0, "script") {
+        serve_kill(gateway, caller, args)
+    } else if args.is_word(0, "info") {
+        PubSubReply {
+            names: [encode_key_counts(&gateway.cx, &stats())].into(),
+            ..PubSubReply::default()
+        }
+    } else {
+        if args.is_word(0, "sentinel") && args.len() == 4 {
+            gateway.sentinel.remember_master_name(&args.text(3));
+        }
+        PubSubReply::default()
+    }
+}
+
+/// Sends names of masters to all gateways, because a client asks one Sentinel for its master, and may listen to any other.
+pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
+    if names.is_empty() || !gateway.cx.rules.lists_all_clients() {
+        return;
+    }
+    let mut batch = Batch::default();
+    for name in names {
+        batch.push(Request::Command(0, &encode_request(["SENTINEL", "ASKED", "FOR", name])));
+    }
+    gateway.pubsub.broadcast(&mut gateway.cx, batch);
+}
+
+/// Adds a cluster-wide key count to the all-cores request that was just queued, unless this node leads all slots.
+///
+/// A node that is loading or partitioned counts only its own keys, so that `INFO` reports that state at once.
+pub(super) fn count_all_keys(gateway: &mut Gateway, caller: u64) {
+    let (cx, view) = (&gateway.cx, &gateway.cx.view);
+    // In a group with several leaders, only the first leader counts the keys.
+    let is_here = |group| {
+        view.leader(group) == Some(view.node) && view.map.lanes_of(group).all(|it| it == group)
+    };
+    if view.map.nodes.len() > 1
+        && cx.rules.lists_all_clients()
+        && cx.has_majority()
+        && cx.health.loading.is_none()
+        && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
+    {
+        let batch = Request::Command(caller, &encode_request(["INFO", "KEYSPACE"])).into();
+        gateway.pubsub.query_cluster_first(&mut gateway.cx, &mut gateway.broadcasts, batch);
+    }
+}
+
+/// Encodes this core's key counts. The node and core IDs come first, because responses are merged as sets.
+fn encode_key_counts(cx: &Context, stats: &NodeStats) -> Vec<u8> {
+    let origin = [cx.view.node.0, cx.settings.core.into()];
+    let totals = [stats.keys, stats.expiring_keys, stats.ttl_sum_ms];
+    let databases = stats.databases.into_iter().flat_map(<[u64; 2]>::from);
+    origin.into_iter().chain(totals).chain(databases).flat_map(u64::to_le_bytes).collect()
+}
+
+/// Sums the key counts in the response to `count_all_keys`.
+pub(super) fn sum_key_counts(answer: &PubSubReply) -> NodeStats {
+    let mut sum = NodeStats::default();
+    for name in &answer.names {
+        let mut numbers = name.as_chunks().0.iter().skip(2).map(|it| u64::from_le_bytes(*it));
+        let mut next = || numbers.next().unwrap_or(0);
+        let (keys, expiring_keys, ttl_sum_ms) = (next(), next(), next());
+        let databases = std::array::from_fn(|_| (next(), next()));
+        let rest = NodeStats::default();
+        sum.add(&NodeStats { keys, expiring_keys, databases, ttl_sum_ms, ..rest });
+    }
+    sum
+}

@@ -1,0 +1,188 @@
+//! The shortened arguments of commands, for the slow log and the audit log.
+
+use sunstar_commands::Id;
+
+use crate::protocol::Args;
+
+const LOGGED_ARGUMENTS_MAX: usize = 32;
+
+/// The most bytes of one argument that are logged.
+const ARGUMENT_BYTES_MAX: usize = 128;
+
+/// The approximate limit on the argument bytes kept for a connection's commands in flight. Beyond it, only names are kept.
+const KEPT_ARGS_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum buffer capacity in bytes that an idle connection retains.
+const IDLE_CAPACITY_MAX: usize = 512;
+
+/// The arguments of one command, truncated and without passwords: each is a four-byte length, then at most
+/// `ARGUMENT_BYTES_MAX` bytes. They are decoded lazily, because under load most commands are slow and few entries are
+/// read.
+#[derive(Clone, Debug)]
+pub(crate) struct LogArgs(Vec<u8>);
+
+impl LogArgs {
+    pub(crate) fn new(id: Id, args: Args<'_>) -> Self {
+        let mut bytes = Vec::new();
+        encode_args(id, args, LOGGED_ARGUMENTS_MAX, &mut bytes);
+        Self(bytes)
+    }
+
+    /// The arguments as logs show them.
+    pub(crate) fn arguments(&self) -> Vec<Vec<u8>> {
+        let (mut encoded, mut arguments) = (&self.0[..], Vec::new());
+        while let Some((length, rest)) = encoded.split_first_chunk() {
+            let length = u32::from_le_bytes(*length) as usize;
+            let (head, later) = rest.split_at(length.min(ARGUMENT_BYTES_MAX));
+            arguments.push(truncate_argument(head, length));
+            encoded = later;
+        }
+        arguments
+    }
+}
+
+/// The arguments of a connection's commands in flight, kept in case a command turns out to be slow.
+#[derive(Debug, Default)]
+pub(crate) struct InFlightArgs {
+    /// Each command's reply position, ascending, and the offset of its arguments in `bytes`.
+    offsets_by_position: Vec<(u64, usize)>,
+    /// The encoded `LogArgs` of all commands.
+    bytes: Vec<u8>,
+    /// The previous batch's command and byte counts, used to preallocate for the next.
+    previous_batch_size: (usize, usize),
+}
+
+impl InFlightArgs {
+    /// Discards the recorded arguments, once their commands have completed.
+    pub(super) fn clear(&mut self) {
+        let previous_batch_size = (self.offsets_by_position.len(), self.bytes.len());
+        if self.bytes.capacity() > IDLE_CAPACITY_MAX {
+            *self = Self { previous_batch_size, ..Self::default() };
+        }
+        self.offsets_by_position.clear();
+        self.bytes.clear();
+    }
+
+    pub(super) fn add(&mut self, position: u64, id: Id, args: Args<'_>) {
+        if self.offsets_by_position.is_empty() {
+            self.offsets_by_position.reserve(self.previous_batch_size.0);
+            self.bytes.reserve(self.previous_batch_size.1);
+        }
+        self.offsets_by_position.push((position, self.bytes.len()));
+        let has_capacity = self.bytes.len() < KEPT_ARGS_BYTES_MAX;
+        let shown = if has_capacity { LOGGED_ARGUMENTS_MAX } else { 2.min(args.len()) };
+        encode_args(id, args, shown, &mut self.bytes);
+    }
+
+    pub(crate) fn get(&self, position: u64) -> Option<LogArgs> {
+        let at = self
+            .offsets_by_position
+            .binary_search_by_key(&position, |&(position, _)| position)
+            .ok()?;
+        let end =
+            self.offsets_by_position.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
+        Some(LogArgs(self.bytes[self.offsets_by_position[at].1..end].to_vec()))
+    }
+}
+
+/// Encodes at most `count` arguments as in `LogArgs`. If there are more, the last one says how many.
+#[inline]
+fn encode_args(id: Id, args: Args<'_>, count: usize, encoded: &mut Vec<u8>) {
+    let mut take = |argument: &[u8]| {
+        let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
+        encoded.extend_from_slice(&length.to_le_bytes());
+        encoded.extend_from_slice(&argument[..argument.len().min(ARGUMENT_BYTES_MAX)]);
+    };
+    let is_whole = args.len() <= count;
+    let shown = if is_whole { args.len() } else { count - 1 };
+    let has_secrets = matches!(id, Id::Connection(_) | Id::Server(_));
+    for (at, argument) in args.iter_from(0).take(shown).enumerate() {
+        take(if has_secrets && is_secret(id, args, at) { b"(redacted)" } else { argument });
+    }
+    if !is_whole {
+        take(format!("... ({} more arguments)", args.len() - shown).as_bytes());
+    }
+}
+
+/// An argument of `length` bytes as it is logged: its `head`, and how many bytes are left out.
+fn truncate_argument(head: &[u8], length: usize) -> Vec<u8> {
+    match length - head.len() {
+        0 => head.to_vec(),
+        more => [head, format!("... ({more} more bytes)").as_bytes()].concat(),
+    }
+}
+
+/// Whether the argument at `at` is part of credentials, which no log may show.
+pub(crate) fn is_secret(id: Id, args: Args<'_>, at: usize) -> bool {
+    let follows = |distance| at > distance && args.is_word(at - distance, "auth");
+    match id {
+        Id::AUTH => at > 0,
+        Id::ACL_SETUSER | Id::ACL_DRYRUN => at > 1,
+        Id::HELLO => follows(1) || follows(2),
+        _ if id.command().container().id == Id::CONFIG => {
+            at > 0 && (args.is_word(at - 1, "requirepass") || args.is_word(at - 1, "masterauth"))
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_wire::resp::{Limits, RequestParser};
+
+    use super::*;
+
+    fn with_args<R>(line: &str, visit: impl FnOnce(Id, Args<'_>) -> R) -> R {
+        let mut parser = RequestParser::default();
+        let limits = Limits { argument_max: 1 << 20, arguments_max: 100 };
+        parser.step(line.as_bytes(), &limits).expect("a command");
+        let args = Args::new(&parser, line.as_bytes());
+        visit(sunstar_commands::Command::named(args.at(0)).expect("a command").id, args)
+    }
+
+    fn arg_texts(args: &LogArgs) -> Vec<String> {
+        args.arguments().into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
+    }
+
+    fn logged_args(line: &str) -> Vec<String> {
+        arg_texts(&with_args(line, LogArgs::new))
+    }
+
+    #[test]
+    fn long_commands_are_truncated() {
+        let long = format!("SET k {}\n", "x".repeat(130));
+        let shown = logged_args(&long);
+        assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
+        let mut recorded = InFlightArgs::default();
+        with_args(&long, |id, args| recorded.add(7, id, args));
+        assert_eq!(arg_texts(&recorded.get(7).expect("it was noted")), shown);
+        let many = logged_args(&format!("DEL{}\n", " k".repeat(40)));
+        assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
+        assert_eq!(logged_args(&format!("DEL{}\n", " k".repeat(31))).len(), 32);
+    }
+
+    #[test]
+    fn passwords_are_redacted() {
+        let shown = logged_args("HELLO 3 AUTH me secret SETNAME x\n");
+        assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
+        let shown = logged_args("AUTH secret\n");
+        assert_eq!(shown, ["AUTH", "(redacted)"]);
+    }
+
+    #[test]
+    fn arguments_are_found_by_position_and_bounded() {
+        let mut recorded = InFlightArgs::default();
+        let line = format!("SET k {}\n", "x".repeat(100));
+        for position in 5..5_005 {
+            with_args(&line, |id, args| recorded.add(position, id, args));
+        }
+        assert!(recorded.bytes.len() < 5_000 * 50, "{}", recorded.bytes.len());
+        assert_eq!(arg_texts(&recorded.get(5).expect("the first"))[1], "k");
+        let last = arg_texts(&recorded.get(5_004).expect("the last"));
+        assert_eq!(last, ["SET", "... (2 more arguments)"]);
+        assert!(recorded.get(4).is_none());
+        recorded.clear();
+        assert!(recorded.get(5).is_none());
+        assert_eq!(recorded.bytes.capacity(), 0);
+    }
+}

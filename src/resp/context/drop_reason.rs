@@ -1,0 +1,44 @@
+//! Why the gateway closes a client's connection at once.
+
+/// The reason for closing a client's connection at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DropReason {
+    /// The client's unread output exceeds `client-output-buffer-limit`.
+    OutputLimit,
+    /// The client reads no replies, and its pipeline exceeds `client-query-buffer-limit`.
+    PipelineTooLong,
+    /// The client reads no replies, and the memory budget is used up.
+    OverBudget,
+    /// The client is idle, and holds budgeted memory that other clients need.
+    HoldsMemory,
+    /// A reason that has nothing to do with the client's own buffers. The text is only for the log.
+    Other(&'static str),
+}
+
+impl DropReason {
+    /// Whether the client is cut off for the size of its buffers.
+    pub const fn is_buffer_limit(self) -> bool {
+        !matches!(self, Self::Other(_))
+    }
+
+    /// The reason as the log gives it.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::OutputLimit => "it did not take what it was sent (client-output-buffer-limit)",
+            Self::PipelineTooLong => {
+                "it takes no replies, and its pipeline exceeds client-query-buffer-limit: send shorter pipelines, or \
+                 read while writing"
+            }
+            Self::OverBudget => {
+                "it takes no replies, and what is held for such clients has reached half of --memory: send shorter \
+                 pipelines, read while writing, or raise --memory"
+            }
+            Self::HoldsMemory => {
+                "it has left a long command unfinished or long replies untaken for 10 seconds, and other clients need \
+                 the memory"
+            }
+            Self::Other(text) => text,
+        }
+    }
+}

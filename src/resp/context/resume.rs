@@ -1,0 +1,87 @@
+//! Resumes a connection after its commands complete.
+
+use sunstar_base::ConnectionId;
+use sunstar_client::core::Parked;
+use sunstar_wire::resp::Writer;
+
+use super::output::Output;
+use super::state::Context;
+use crate::connection::{ClientPhase, DeferredReply, Reason, UnsentWork};
+use crate::stats::Timing;
+
+impl Context {
+    /// Answers a command that has waited for other cores or the broker.
+    pub(crate) fn complete_deferred(
+        &mut self,
+        awaited: &DeferredReply,
+        write: impl FnOnce(&Self, &mut Writer<'_>),
+    ) {
+        let Some(mut state) = self.connections.take_out(awaited.connection) else { return };
+        let timing = Timing { end: self.wall_time(), elapsed: self.now.since(awaited.started_at) };
+        state.complete(awaited.position, awaited.no_reply, |writer| write(self, writer));
+        self.stats.record_completed(&mut state, awaited.position, awaited.command, timing);
+        self.connections.put_back(state);
+        self.resume_connection(awaited.connection);
+    }
+
+    /// Removes a connection that has neither a client nor commands in flight, and unwatches its keys.
+    pub(crate) fn remove_connection(&mut self, connection: ConnectionId) {
+        if let Some(state) = self.connections.remove(connection) {
+            self.unwatch(&state.multi.watched);
+        }
+    }
+
+    /// Requeues a command that the client core returned unexecuted, because it must wait for earlier pipelined commands.
+    pub(crate) fn requeue_parked(&mut self, command: Parked) {
+        let pending = *self.calls.parked_entry(&command);
+        let Some(state) = self.connections.get_mut(pending.connection) else {
+            return self.calls.client.resume(self.now, &command);
+        };
+        let queue = state.batch.queue.get_or_insert_default();
+        queue.requeue(pending, command.slot(), Reason::Parked(command));
+        if state.batch.unsent_work().is_some() {
+            self.resume_connection(pending.connection);
+        }
+    }
+
+    /// Resumes a connection after completions: sends its queued commands and its replies, and schedules its next commands.
+    pub(crate) fn resume_connection(&mut self, connection: ConnectionId) {
+        let Some(state) = self.connections.get_mut(connection) else { return };
+        if let Some(stall) = state.batch.unsent_work() {
+            match stall {
+                UnsentWork::Commands => self.resend(connection),
+                UnsentWork::Publishes => {
+                    self.outbox.messages.extend(std::mem::take(&mut state.batch.held_publishes));
+                }
+            }
+            return self.resume_connection(connection);
+        }
+        let is_idle = state.batch.in_flight == 0;
+        if state.is_closed {
+            if is_idle {
+                self.remove_connection(connection);
+                self.connections.disconnected_count -= 1;
+            }
+            return;
+        }
+        if is_idle && state.maybe_enter_barrier() {
+            return self.outbox.awaiting_invalidations.push(connection);
+        }
+        if is_idle {
+            state.maybe_release_pushes();
+            state.flush_stale_keys();
+        }
+        self.outbox.to_flush.push(connection);
+        let has_more =
+            state.input.is_paused || !state.input.is_empty() || state.multi.exec.is_some();
+        if has_more && state.batch.pacing.awaited_phase == Some(ClientPhase::AwaitingInput) {
+            // Do not start the next batch yet: the client's next input or the sequencer will start it.
+            return;
+        }
+        if is_idle && (has_more || state.input.has_ended && !state.is_closing) {
+            self.outbox.runnable.push_back(connection);
+        } else if is_idle && let Some(bytes) = state.take_memory_report() {
+            self.outbox.emit(Output::ClientMemory { connection, bytes });
+        }
+    }
+}

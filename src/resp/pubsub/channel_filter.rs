@@ -1,0 +1,95 @@
+//! Tells the node's brokers which messages this core needs, so that other messages do not wake it.
+//!
+//! A core begins by getting all messages. Once enough of them have found no receiver, it narrows its interest to its
+//! subscriptions. A subscription beyond that is confirmed only when every broker of the node knows of it. An
+//! unsubscription is not announced, so clients that come and go on the same channels cost no messages.
+
+use sunstar_base::CoreId;
+use sunstar_wire::pubsub::{ChannelFilter, Kind, Recipients, Request};
+
+use super::state::PubSub;
+use super::subscriptions::SUBSCRIBE_NAMES;
+use super::waiter::{SubscribeAck, Waiter};
+use crate::connection::{Connection, DeferredReply};
+use crate::context::Context;
+use crate::protocol::Verdict;
+
+/// The number of messages without a local receiver after which a core narrows its message filter. One is added for each
+/// subscribed name, because narrowing hashes them all.
+const UNMATCHED_MESSAGES_MIN: usize = 16;
+
+impl PubSub {
+    /// Subscribes a connection that has no command in flight.
+    pub(crate) fn subscribe<'a>(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        kind: Kind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) -> Verdict {
+        let (start, mut is_known) = (state.replies.out.len(), true);
+        for name in names {
+            self.add_subscription(state, kind, name, cx.now);
+            state.write_ack(SUBSCRIBE_NAMES, kind, Some(name));
+            if state.auth.login.is_some() {
+                let bit = ChannelFilter::bit_of(kind, name);
+                self.subscription_filter.announced.insert(bit);
+                is_known &= self.subscription_filter.confirmed.contains(bit);
+            }
+        }
+        if is_known {
+            return Verdict::Done;
+        }
+        let (replies, awaited_filter) =
+            (state.replies.out.split_off(start), self.subscription_filter.announced.clone());
+        let reply = DeferredReply { no_reply: true, ..state.begin_exclusive(cx.now) };
+        self.subscription_filter.waiting_commands += 1;
+        self.announce_filter(
+            cx,
+            Waiter::Subscription(Box::new(SubscribeAck { reply, replies, awaited_filter })),
+        );
+        Verdict::InFlight
+    }
+
+    /// Confirms subscriptions that all brokers know of now. Messages that came meanwhile follow the confirmation.
+    pub(super) fn confirm_subscriptions(&mut self, cx: &mut Context, confirmation: &SubscribeAck) {
+        self.subscription_filter.waiting_commands -= 1;
+        self.subscription_filter.confirmed.clone_from(&confirmation.awaited_filter);
+        if let Some(state) =
+            cx.connections.get_mut(confirmation.reply.connection).filter(|it| !it.is_closed)
+        {
+            state.replies.out.extend_from_slice(&confirmation.replies);
+        }
+        cx.complete_deferred(&confirmation.reply, |_, _| {});
+    }
+
+    /// Counts a message that had no receiver on this core, and narrows the core's message filter if that is due.
+    pub(super) fn record_unmatched(&mut self, cx: &mut Context) {
+        let listening = &mut self.subscription_filter;
+        listening.unmatched_count += 1;
+        let due =
+            self.subscribers.iter().fold(UNMATCHED_MESSAGES_MIN, |sum, names| sum + names.len());
+        if listening.unmatched_count < due || listening.waiting_commands > 0 || cx.settings.smp == 1
+        {
+            return;
+        }
+        listening.unmatched_count = 0;
+        let mut needed = ChannelFilter::NONE;
+        for kind in Kind::ALL {
+            for name in self.subscribers[kind as usize].keys() {
+                needed.insert(ChannelFilter::bit_of(kind, name));
+            }
+        }
+        if needed != listening.announced {
+            (listening.confirmed, listening.announced) = (needed.clone(), needed);
+            self.announce_filter(cx, Waiter::NoClient);
+        }
+    }
+
+    fn announce_filter(&mut self, cx: &mut Context, waiter: Waiter) {
+        let batch =
+            Request::SetFilter(CoreId(cx.settings.core), &self.subscription_filter.announced.0)
+                .into();
+        self.submit_to_broker(cx, Recipients::Node, batch, waiter);
+    }
+}

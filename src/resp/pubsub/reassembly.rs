@@ -1,0 +1,84 @@
+//! Reassembles long Pub/Sub messages from their chunks.
+//!
+//! Only cores with subscribers do this. A message that would disconnect its subscribers anyway is not buffered.
+
+use sunstar_base::Micros;
+use sunstar_base::glob::Budget;
+use sunstar_wire::pubsub::{BatchId, Kind};
+
+use super::fanout::{BatchLimits, FANOUT_TOO_LARGE, LOST, MATCH_STEPS_MIN, fanout_bytes_max};
+use super::state::{PartialMessage, PubSub};
+use crate::context::{Context, DropReason};
+use crate::node::Parameter;
+
+/// The gap between two chunks after which a message is dropped. Senders time out much sooner, so its sender has stopped.
+const CHUNK_TIMEOUT: Micros = Micros::from_secs(30);
+
+impl PubSub {
+    /// Begins to collect a long message. Returns whether it may have a receiver on this core, and so is collected.
+    pub(super) fn begin_message(
+        &mut self,
+        cx: &Context,
+        id: BatchId,
+        kind: Kind,
+        channel: &[u8],
+        length: usize,
+        budget: &mut Budget,
+    ) -> bool {
+        let mut patterns = self.subscribers[Kind::Pattern as usize].keys();
+        let may_match = |pattern: &Vec<u8>| {
+            budget.top_up(MATCH_STEPS_MIN);
+            budget.matches(pattern, channel) != Some(false)
+        };
+        if !(self.subscribers[kind as usize].contains_key(channel)
+            || kind == Kind::Channel && patterns.any(may_match))
+        {
+            return false;
+        }
+        let held: usize =
+            self.partial_messages.values().flat_map(|it| &it.bytes).map(Vec::capacity).sum();
+        let bytes = match cx.stats.parameters.get_u64(Parameter::PubSubHardLimit) {
+            limit if (1..length as u64).contains(&limit) => Err(DropReason::OutputLimit),
+            _ if (held + length) as u64 > fanout_bytes_max(cx) => Err(FANOUT_TOO_LARGE),
+            _ => Ok(Vec::with_capacity(length)),
+        };
+        let (channel, last_chunk_at) = (channel.to_vec(), cx.now);
+        let message = PartialMessage { kind, channel, length, received: 0, bytes, last_chunk_at };
+        self.partial_messages.insert(id, message);
+        true
+    }
+
+    /// Adds a chunk to a long message. After the last one, publishes the message and returns the number of receivers.
+    pub(super) fn add_chunk(
+        &mut self,
+        cx: &mut Context,
+        id: BatchId,
+        offset: usize,
+        piece: &[u8],
+        left: &mut BatchLimits,
+    ) -> u32 {
+        let Some(arrival) = self.partial_messages.get_mut(&id) else { return 0 };
+        let is_next = offset == arrival.received && offset + piece.len() <= arrival.length;
+        match &mut arrival.bytes {
+            bytes if !is_next => *bytes = Err(LOST),
+            Ok(bytes) => bytes.extend_from_slice(piece),
+            Err(_) => {}
+        }
+        (arrival.received, arrival.last_chunk_at) = (offset + piece.len(), cx.now);
+        if arrival.received < arrival.length {
+            return 0;
+        }
+        let PartialMessage { kind, channel, bytes, .. } =
+            self.partial_messages.remove(&id).expect("found above");
+        self.publish(cx, kind, &channel, bytes.as_deref().map_err(|it| *it), left)
+    }
+
+    /// Drops the partly received messages whose senders have stopped.
+    pub(crate) fn expire_partial_messages(&mut self, cx: &mut Context) {
+        let is_over =
+            |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_chunk_at) >= CHUNK_TIMEOUT;
+        for (_, arrival) in self.partial_messages.extract_if(.., is_over).collect::<Vec<_>>() {
+            self.publish(cx, arrival.kind, &arrival.channel, Err(LOST), &mut BatchLimits::new(cx));
+        }
+    }
+}

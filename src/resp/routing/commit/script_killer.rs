@@ -1,0 +1,86 @@
+//! Implements `SCRIPT KILL` for scripts in a *rehearsal*: a trial run at the gateway.
+//!
+//! A rehearsal is killed only between two rounds of its script. It has then sent no commit, so it ends like one that has only read:
+//! its coordinator releases its locks and scratch copies. If it is shared, each of its clients tries again alone.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+
+use sunstar_base::signal::Signal;
+use sunstar_base::{Micros, Time};
+use sunstar_kv::TrialRun;
+
+const KILLED_ERROR: &str = "ERR Script killed by user with SCRIPT KILL...";
+
+/// How long a kill request stays valid. `SCRIPT KILL` renews it for as long as it waits.
+const KILL_REQUEST_TTL: Micros = Micros::from_millis(250);
+
+/// How many `KILL`s are remembered. One that is forgotten while it waits counts as new.
+const KILLS_MAX: usize = 64;
+
+/// Names a `KILL`: its client's ID, and when it began by its own node's clock.
+type KillId = (u64, u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct ScriptKiller {
+    /// The latest `KILL`s, each with the time at which this core first received it.
+    recent_kills: RefCell<VecDeque<(KillId, Time)>>,
+    /// When the last kill request arrived, and how long a script must have run to be killed.
+    kill_request: Cell<Option<(Time, Micros)>>,
+    /// When a script running at this gateway was last killed, or stopped at its limit.
+    stopped_at: Cell<Option<Time>>,
+}
+
+impl ScriptKiller {
+    /// Returns when this core first received a `KILL`. A time derived from the sender's would vary with message delays.
+    pub(crate) fn kill_received_at(&self, kill: KillId, now: Time) -> Time {
+        let mut kills = self.recent_kills.borrow_mut();
+        if let Some(&(_, at)) = kills.iter().find(|it| it.0 == kill) {
+            return at;
+        }
+        kills.truncate(KILLS_MAX - 1);
+        kills.push_front((kill, now));
+        now
+    }
+
+    /// Requests that each running script be killed when it next resumes, if it has run for `threshold` by then.
+    pub(crate) fn request_kill(&self, now: Time, threshold: Micros) {
+        self.kill_request.set(Some((now, threshold)));
+    }
+
+    pub(crate) fn has_stopped_since(&self, since: Time) -> bool {
+        self.stopped_at.get().is_some_and(|at| at >= since)
+    }
+
+    /// Kills a script's trial run before it resumes, if a kill request applies to it. Returns whether it was killed.
+    pub(super) fn maybe_kill(&self, trial: &mut TrialRun, now: Time) -> bool {
+        let Some((at, threshold)) =
+            self.kill_request.get().filter(|it| now.since(it.0) < KILL_REQUEST_TTL)
+        else {
+            return false;
+        };
+        // A script that started after the kill request is not killed.
+        let is_due = trial.script_time().is_some_and(|time| time >= threshold.max(now.since(at)));
+        if is_due {
+            trial.abandon(KILLED_ERROR);
+        }
+        is_due
+    }
+
+    /// Returns the reply of a finished trial run, and records whether its script was stopped without a retry.
+    pub(super) fn take_reply(
+        &self,
+        trial: TrialRun,
+        now: Time,
+        events: &mut Vec<u8>,
+    ) -> Option<Result<Vec<u8>, String>> {
+        let (is_shared, is_killed) = (trial.has_multiple_clients(), trial.is_abandoned());
+        let reply = trial.into_reply(events);
+        let error = reply.as_ref().and_then(|it| it.as_ref().err());
+        let signal = error.and_then(|it| Signal::read(it.as_bytes()));
+        if !is_shared && (is_killed || signal == Some(Signal::ScriptExceeded)) {
+            self.stopped_at.set(Some(now));
+        }
+        reply
+    }
+}

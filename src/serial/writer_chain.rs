@@ -1,0 +1,55 @@
+//! Orders the readers and writers of keys whose states never repeat, such as a list's length.
+
+use crate::accesses::Accesses;
+use crate::anomaly::{Findings, Kind};
+use crate::graph::{Dependency, GraphBuilder};
+
+/// The writers of one key whose order is known, as sorted pairs of the previous state and the transaction.
+pub(crate) type WriterChain = Vec<(i64, usize)>;
+
+/// Returns the writers of `key` that can be ordered, because each observed a prior state that never repeats.
+pub(crate) fn infer_order(accesses: &Accesses<'_>, key: usize) -> WriterChain {
+    let writers = accesses.of_key(key).filter(|access| access.effect.is_some());
+    let placed = writers.filter_map(|access| Some((access.observed?, access.transaction)));
+    let mut chain: WriterChain =
+        placed.filter(|&(state, _)| accesses.is_unique_state(key, state)).collect();
+    chain.sort_unstable();
+    chain
+}
+
+/// Reports pairs of transactions that both changed the same state of `key`.
+pub(crate) fn check_lost_updates(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
+    for pair in infer_order(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
+        findings.add(Kind::LostUpdate, |names| {
+            let (one, other) = (names.transaction(pair[0].1), names.transaction(pair[1].1));
+            let key = names.key(key);
+            format!("{one} and {other} both changed {key} from the same state, so neither saw the other.")
+        });
+    }
+}
+
+/// Adds edges that order the writers of `chain`, and put each reader of `key` between two of them. The auxiliary node
+/// `end_node` follows them all.
+pub(crate) fn add_edges(
+    accesses: &Accesses<'_>,
+    key: usize,
+    chain: &[(i64, usize)],
+    end_node: Option<usize>,
+    graph: &mut GraphBuilder,
+) {
+    let writers = || chain.iter().map(|&(_, writer)| writer);
+    for (earlier, later) in writers().zip(writers().skip(1).chain(end_node)) {
+        graph.add_edge(earlier, later, Dependency::WriteWrite, key);
+    }
+    for access in accesses.of_key(key) {
+        let (reader, Some(found)) = (access.transaction, access.observed) else { continue };
+        let seen = chain.partition_point(|&(before, _)| before < found);
+        if let Some(&(_, writer)) = chain[..seen].last() {
+            graph.add_edge(writer, reader, Dependency::WriteRead, key);
+        }
+        let missed = chain.get(seen).map(|&(_, writer)| writer).or(end_node);
+        if let Some(missed) = missed.filter(|&missed| missed != reader) {
+            graph.add_edge(reader, missed, Dependency::ReadWrite, key);
+        }
+    }
+}

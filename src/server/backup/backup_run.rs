@@ -1,0 +1,293 @@
+//! Takes a backup, with retries, rate limiting and `--follow`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use clap::ArgMatches;
+use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+use sunstar_admin::UsersAndSettings;
+use sunstar_backup::{
+    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, RestorePoint,
+};
+use sunstar_base::{Micros, SLOT_COUNT, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_placement::{BackupName, RESTORING_ERROR, has_ignored_suffix};
+use sunstar_remote::master::MasterClient;
+use sunstar_wire::map::ClusterView;
+
+use super::link_pool::LinkPool;
+use super::progress::{
+    ProgressPrinter, format_size, format_time, log, now, sleep_until, wall_time,
+};
+use super::rate_limit::RateLimit;
+use super::reporter::{BackgroundReporter, BackupReporter};
+use super::snapshot_retry::FailedAttempt;
+use super::store::Store;
+use super::store_retry::RetryPolicy;
+use super::summary::{Summary, describe};
+use super::uploads::{PartSink, UploadOrder, Uploads};
+use super::{arguments, reading};
+
+/// The interval between restore points with `--follow`.
+const RESTORE_POINT_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct BackupOptions {
+    pub(super) rate_limit: RateLimit,
+    /// How long to keep retrying without progress.
+    pub(super) timeout: Duration,
+    /// The users and settings to back up. Without settings, format 1 is written, which older releases can read.
+    pub(super) metadata: UsersAndSettings,
+    /// Reports new restore points to the cluster. Present only for a continuous (`--follow`) backup.
+    pub(super) reporter: Option<BackgroundReporter>,
+}
+
+pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
+    let (location, master) =
+        (arguments::backup_location(matches), MasterClient::from_args(matches));
+    let links = LinkPool::new(&master)?;
+    let metadata = master.users_and_settings().unwrap_or_else(|error| {
+        log(&format!("warning: the backup holds no users and settings: {}", error.text()));
+        UsersAndSettings::default()
+    });
+    let (notes, is_continuous) =
+        (BackupReporter::new(master, location), matches.get_flag("follow"));
+    let timeout = if is_continuous { Duration::MAX } else { arguments::timeout_from_args(matches) };
+    check_location(location, timeout)?;
+    let reporter = is_continuous.then(|| notes.clone().spawn());
+    let options =
+        BackupOptions { rate_limit: arguments::rate_limit(matches), timeout, metadata, reporter };
+    let (cut, written) = back_up_to(links, location, options)?;
+    notes.report_restore_point(&cut, written, false);
+    let (location, size) = (location.trim_end_matches('/'), format_size(written));
+    Ok(Summary {
+        text: format!("{} is in {location}; {size} written", describe(&cut)),
+        json: json!({ "cut": cut.number, "time": format_time(cut.time), "written_bytes": written }),
+    })
+}
+
+/// Rejects locations used by scheduled backups, where a manual backup would be deleted or would hide them.
+fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
+    if has_ignored_suffix(location) {
+        log(&format!("warning: the store ignores what follows ? or # in {location}"));
+    }
+    let is_numbered = |name: &BackupName| name.serial.is_some();
+    let listing = Store::list_location(location, &RetryPolicy::with_timeout(timeout))?;
+    if BackupName::parse(location).as_ref().is_some_and(is_numbered)
+        || listing.expected_parts == 0 && listing.backups.iter().any(is_numbered)
+    {
+        return Err(Failure::general(format!(
+            "{location} belongs to a schedule; choose a new location"
+        )));
+    }
+    Ok(())
+}
+
+/// Creates or continues the backup at `location`. Returns the last restore point and the bytes written.
+fn back_up_to(
+    links: LinkPool,
+    location: &str,
+    options: BackupOptions,
+) -> Result<(RestorePoint, u64), Failure> {
+    let retries = RetryPolicy::with_timeout(options.timeout);
+    let uploads = Uploads::new(Store::create(location, &retries)?, UploadOrder::Sequential);
+    let mut run =
+        BackupRun { is_stopped: retries.is_stopped, ..BackupRun::new(uploads, links, &options) };
+    let mut backup = run.open()?;
+    run.set_users_and_settings(&mut backup, options.metadata);
+    let point = if let Some(mut follower) = options.reporter {
+        let point = run.run_continuously(&mut backup, &mut follower)?;
+        follower.finish();
+        point
+    } else {
+        let point = run.add_restore_point(&mut backup, options.timeout)?;
+        backup.finish(&mut run);
+        point
+    };
+    Ok((point, run.written_bytes))
+}
+
+/// Writes a new, non-resumable backup to `sink`. Returns its only restore point and the bytes written.
+pub(super) fn back_up_to_sink(
+    mut links: LinkPool,
+    sink: impl PartSink,
+    options: BackupOptions,
+) -> Result<(RestorePoint, u64), Failure> {
+    let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
+    let (mut run, identity) = (
+        BackupRun::new(sink, links, &options),
+        BackupIds { backup_id: fastrand::u64(..), cluster },
+    );
+    let mut backup = Backup::create(&mut run, identity).map_err(Failure::general)?;
+    run.set_users_and_settings(&mut backup, options.metadata);
+    let point = run.add_restore_point(&mut backup, options.timeout);
+    backup.finish(&mut run);
+    Ok((point?, run.written_bytes))
+}
+
+struct BackupRun<S> {
+    sink: S,
+    links: LinkPool,
+    rate_limit: RateLimit,
+    /// Whether backup files are written in format 2, which is compressed and holds the users and settings.
+    is_compressed: bool,
+    users_and_settings: UsersAndSettings,
+    /// Whether `--follow` is set, in which case a running restore is waited for instead of causing a failure.
+    is_continuous: bool,
+    written_bytes: u64,
+    last_progress_at: Instant,
+    progress: ProgressPrinter,
+    /// Set by `SIGINT` or `SIGTERM`.
+    is_stopped: Arc<AtomicBool>,
+}
+
+impl BackupRun<Uploads> {
+    fn open(&mut self) -> Result<Backup, Failure> {
+        let cluster = self.links.fetch_map().map_err(Failure::unreachable)?.cluster;
+        let Some(chain) = reading::verify_for_resume(&self.sink.store)? else {
+            let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
+            return Backup::create(self, identity).map_err(Failure::general);
+        };
+        let (store, other) = (&self.sink.store, chain.identity().cluster);
+        if other != cluster {
+            return Err(Failure::general(format!(
+                "{store} holds a backup of cluster {:016x}, but this is {:016x}; choose a new location",
+                other.0, cluster.0
+            )));
+        }
+        log(&format!("continuing the backup in {store}"));
+        Ok(Backup::resume(chain))
+    }
+
+    /// Adds restore points until a signal arrives. The replicas keep their snapshots, so that a restart can resume.
+    fn run_continuously(
+        &mut self,
+        backup: &mut Backup,
+        follower: &mut BackgroundReporter,
+    ) -> Result<RestorePoint, Failure> {
+        let (mut started, mut written) = (now(), 0);
+        let mut point = self.add_restore_point(backup, Duration::MAX)?;
+        self.sink.store.has_restore_point = true;
+        for signal in [SIGINT, SIGTERM] {
+            flag::register_conditional_default(signal, self.is_stopped.clone())
+                .and_then(|_| flag::register(signal, self.is_stopped.clone()))
+                .map_err(Failure::general)?;
+        }
+        loop {
+            log(&format!("{}: {}", describe(&point), format_size(self.written_bytes - written)));
+            if let Some(metadata) = follower.on_restore_point(&point, self.written_bytes) {
+                self.set_users_and_settings(backup, metadata);
+            }
+            sleep_until(started + RESTORE_POINT_INTERVAL);
+            (started, written) = (now(), self.written_bytes);
+            match self.add_restore_point(backup, Duration::MAX) {
+                Err(_) if self.check_signals().is_err() => return Ok(point),
+                next => point = next?,
+            }
+        }
+    }
+}
+
+impl<S: PartSink> BackupRun<S> {
+    fn new(sink: S, links: LinkPool, options: &BackupOptions) -> Self {
+        Self {
+            sink,
+            links,
+            rate_limit: options.rate_limit,
+            is_compressed: options.metadata.settings.is_some(),
+            users_and_settings: UsersAndSettings::default(),
+            is_continuous: options.reporter.is_some(),
+            written_bytes: 0,
+            last_progress_at: now(),
+            progress: ProgressPrinter::new(),
+            is_stopped: Arc::default(),
+        }
+    }
+
+    fn set_users_and_settings(&mut self, backup: &mut Backup, metadata: UsersAndSettings) {
+        if metadata.settings.is_some() && metadata != self.users_and_settings {
+            backup.set_settings(&serde_json::to_vec(&metadata).expect("plain data"));
+            (self.is_compressed, self.users_and_settings) = (true, metadata);
+        }
+    }
+
+    /// Adds a restore point, retrying until `timeout` has passed without progress.
+    fn add_restore_point(
+        &mut self,
+        backup: &mut Backup,
+        timeout: Duration,
+    ) -> Result<RestorePoint, Failure> {
+        (self.last_progress_at, self.progress) = (now(), ProgressPrinter::new());
+        loop {
+            let started_at = now();
+            let error = match self.check_signals().and_then(|()| backup.add_point(self)) {
+                Ok(point) => return Ok(point),
+                Err(error) => error,
+            };
+            let attempt = FailedAttempt { error, started_at, received_at: self.last_progress_at };
+            attempt.back_off(timeout, &mut self.links, &mut self.progress)?;
+        }
+    }
+
+    fn check_signals(&self) -> Result<(), BackupError> {
+        let is_stopped = self.is_stopped.load(Ordering::Relaxed);
+        if is_stopped { Err(BackupError::Fatal("interrupted".to_owned())) } else { Ok(()) }
+    }
+}
+
+impl<S: PartSink> BackupIo for BackupRun<S> {
+    fn now(&self) -> WallTime {
+        wall_time()
+    }
+
+    fn map(&mut self) -> Result<ClusterView, BackupError> {
+        self.links.fetch_map().map_err(|cause| {
+            if self.links.is_cluster_replaced() {
+                let text = "another cluster runs at these addresses, as after a rebuild; keep this backup, and choose a new location";
+                return BackupError::Fatal(text.to_owned());
+            }
+            BackupError::Transient(cause)
+        })
+    }
+
+    fn exchange(&mut self, requests: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
+        self.links.request_all(requests)
+    }
+
+    fn exchange_bytes_max(&self) -> usize {
+        self.rate_limit.exchange_bytes_max()
+    }
+
+    fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
+        self.links.keep_resending(requests, limit);
+    }
+
+    fn refusal_amid_restore(&self) -> Option<BackupError> {
+        let kind = if self.is_continuous { BackupError::Transient } else { BackupError::Fatal };
+        Some(kind(RESTORING_ERROR.to_owned()))
+    }
+
+    fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
+        // A write error is fatal, because this backup file is already finalized and a retry could not replace it.
+        self.written_bytes +=
+            self.sink.write(number, bytes, self.is_compressed).map_err(BackupError::Fatal)?;
+        Ok(())
+    }
+
+    fn sync(&mut self) -> Result<(), BackupError> {
+        self.written_bytes += self.sink.sync().map_err(BackupError::Fatal)?;
+        Ok(())
+    }
+
+    fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
+        sleep_until(self.last_progress_at + self.rate_limit.min_duration(progress));
+        self.last_progress_at = now();
+        let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written_bytes);
+        self.progress.print_if_due(|| {
+            format!("copying: {done} of {SLOT_COUNT} slots, {}", format_size(written))
+        });
+        self.check_signals()
+    }
+}

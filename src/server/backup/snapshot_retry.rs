@@ -1,0 +1,49 @@
+//! Backoff and timeout after a failed attempt to take a consistent snapshot of the cluster.
+
+use std::time::{Duration, Instant};
+
+use sunstar_backup::BackupError;
+use sunstar_cli::failure::Failure;
+
+use super::link_pool::LinkPool;
+use super::progress::{ProgressPrinter, backoff, now, sleep_until};
+
+/// The minimum retry delay. The delay is longer after an attempt that blocked clients for long.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
+
+/// A failed attempt to take a consistent snapshot of the cluster.
+pub(super) struct FailedAttempt {
+    pub(super) error: BackupError,
+    pub(super) started_at: Instant,
+    /// When data was last received, in this attempt or an earlier one.
+    pub(super) received_at: Instant,
+}
+
+impl FailedAttempt {
+    /// Sleeps before the next attempt, which will fetch the shard map from another node.
+    ///
+    /// # Errors
+    /// If the error is fatal, or `timeout` has passed without progress.
+    pub(super) fn back_off(
+        self,
+        timeout: Duration,
+        links: &mut LinkPool,
+        ticker: &mut ProgressPrinter,
+    ) -> Result<(), Failure> {
+        let cause = match self.error {
+            BackupError::Fatal(cause) => return Err(Failure::general(cause)),
+            BackupError::Transient(cause) => cause,
+        };
+        if self.received_at.elapsed() >= timeout {
+            return Err(Failure::unreachable(format!(
+                "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
+                timeout.as_secs()
+            )));
+        }
+        ticker.print_if_due(|| format!("retrying: {cause}"));
+        links.rotate_map_source();
+        let elapsed = self.started_at.max(self.received_at).elapsed();
+        sleep_until(now() + backoff(self.received_at.elapsed(), RETRY_DELAY_MIN.max(4 * elapsed)));
+        Ok(())
+    }
+}

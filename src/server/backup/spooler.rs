@@ -1,0 +1,99 @@
+//! Copies a consistent snapshot of the cluster to an anonymous temporary file, so a killed export leaves nothing.
+
+use std::time::{Duration, Instant};
+
+use sunstar_backup::{
+    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, RestorePoint,
+    Verifier,
+};
+use sunstar_base::{Micros, SLOT_COUNT, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_wire::map::ClusterView;
+
+use super::link_pool::LinkPool;
+use super::progress::{ProgressPrinter, now, sleep_until, wall_time};
+use super::rate_limit::RateLimit;
+use super::snapshot_retry::FailedAttempt;
+use super::spool::Spool;
+
+struct Spooler {
+    links: LinkPool,
+    verifier: Verifier,
+    spool: Spool,
+    rate_limit: RateLimit,
+    last_progress_at: Instant,
+    progress: ProgressPrinter,
+}
+
+/// Spools a consistent snapshot of the cluster, retrying until `timeout` has passed without progress.
+pub(super) fn spool_from_cluster(
+    mut links: LinkPool,
+    rate_limit: RateLimit,
+    timeout: Duration,
+) -> Result<(Spool, RestorePoint), Failure> {
+    let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
+    let (verifier, spool) = (Verifier::default(), Spool::new()?);
+    let (last_progress_at, progress) = (now(), ProgressPrinter::new());
+    let mut host = Spooler { links, verifier, spool, rate_limit, last_progress_at, progress };
+    let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
+    let mut backup = Backup::create(&mut host, identity).map_err(Failure::general)?;
+    let point = host.take_snapshot(&mut backup, timeout);
+    // Release the groups' snapshots even on failure. A group holds at most four, and would keep each for two minutes.
+    backup.finish(&mut host);
+    host.spool.commit();
+    Ok((host.spool, point?))
+}
+
+impl Spooler {
+    fn take_snapshot(
+        &mut self,
+        backup: &mut Backup,
+        timeout: Duration,
+    ) -> Result<RestorePoint, Failure> {
+        loop {
+            let started_at = now();
+            let error = match backup.add_point(self) {
+                Ok(point) => return Ok(point),
+                Err(error) => error,
+            };
+            let attempt = FailedAttempt { error, started_at, received_at: self.last_progress_at };
+            attempt.back_off(timeout, &mut self.links, &mut self.progress)?;
+        }
+    }
+}
+
+impl BackupIo for Spooler {
+    fn now(&self) -> WallTime {
+        wall_time()
+    }
+
+    fn map(&mut self) -> Result<ClusterView, BackupError> {
+        self.links.fetch_map().map_err(BackupError::Transient)
+    }
+
+    fn exchange(&mut self, requests: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
+        self.links.request_all(requests)
+    }
+
+    fn exchange_bytes_max(&self) -> usize {
+        self.rate_limit.exchange_bytes_max()
+    }
+
+    fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
+        self.links.keep_resending(requests, limit);
+    }
+
+    fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
+        let part = self.verifier.read(&bytes).map_err(|it| BackupError::Fatal(it.to_string()))?;
+        let pushed = part.chunks.iter().try_for_each(|&(slot, piece)| self.spool.push(slot, piece));
+        pushed.map_err(|failure| BackupError::Fatal(failure.text))
+    }
+
+    fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
+        sleep_until(self.last_progress_at + self.rate_limit.min_duration(progress));
+        self.last_progress_at = now();
+        let done = usize::from(SLOT_COUNT) - progress.slots_left;
+        self.progress.print_if_due(|| format!("copying: {done} of {SLOT_COUNT} slots"));
+        Ok(())
+    }
+}

@@ -1,0 +1,207 @@
+//! Reads the memory and CPU limits of cgroups v1 and v2, including those of ancestor cgroups.
+//!
+//! ```text
+//!  /proc/self/cgroup      in which group the process is, for each hierarchy
+//!  /proc/self/mountinfo   where each hierarchy is mounted, and from which group on
+//!  <mount>/…/a/b          the limits of b, of a, and so on up: the tightest counts
+//! ```
+//!
+//! Source: cgroups(7), the kernel's `admin-guide/cgroup-v2` and `cgroup-v1`.
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CgroupLimits {
+    pub(crate) memory_bytes: Option<u64>,
+    /// The CPU quota in thousandths of a CPU, if there is one.
+    pub(crate) millicpus: Option<u64>,
+}
+
+struct Hierarchy<'a> {
+    /// The cgroup v1 controllers. Empty for v2, whose single hierarchy has all controllers.
+    controllers: Vec<&'a str>,
+    /// The path of the cgroup that appears at the mount point.
+    root: &'a str,
+    mount_point: &'a str,
+}
+
+impl CgroupLimits {
+    /// Detects this process's limits. `read` returns the text of the file at a path, if it exists.
+    pub(crate) fn detect(read: impl Fn(&str) -> Option<String>) -> Self {
+        let membership = read("/proc/self/cgroup").unwrap_or_default();
+        let mounts = read("/proc/self/mountinfo").unwrap_or_default();
+        let mut limits = Self::default();
+        for hierarchy in mounts.lines().filter_map(Hierarchy::parse) {
+            let Some(group) = hierarchy.cgroup_path(&membership) else { continue };
+            for directory in hierarchy.directories(group) {
+                let text = |file: &str| read(&format!("{directory}/{file}"));
+                let level = if hierarchy.controllers.is_empty() {
+                    Self { memory_bytes: memory_limit_v2(&text), millicpus: cpu_quota_v2(&text) }
+                } else {
+                    Self { memory_bytes: memory_limit_v1(&text), millicpus: cpu_quota_v1(&text) }
+                };
+                limits.tighten(level);
+            }
+        }
+        limits
+    }
+
+    fn tighten(&mut self, other: Self) {
+        let least = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
+        self.memory_bytes = least(self.memory_bytes, other.memory_bytes);
+        self.millicpus = least(self.millicpus, other.millicpus);
+    }
+}
+
+impl<'a> Hierarchy<'a> {
+    /// Parses a mountinfo line if it is a cgroup mount: `36 35 0:31 ROOT POINT OPTIONS … - TYPE SOURCE SUPER`.
+    fn parse(line: &'a str) -> Option<Self> {
+        let (mount, system) = line.split_once(" - ")?;
+        let mut mount = mount.split(' ').skip(3);
+        let (root, mount_point) = (mount.next()?, mount.next()?);
+        let mut system = system.split(' ');
+        let controllers = match system.next()? {
+            "cgroup2" => Vec::new(),
+            // The last field lists the controllers, mixed with mount options (and a name if there are no controllers).
+            "cgroup" => system.nth(1)?.split(',').collect(),
+            _ => return None,
+        };
+        Some(Self { controllers, root, mount_point })
+    }
+
+    /// Finds the process's cgroup in this hierarchy, from lines such as `0::/a/b` or `4:cpu,cpuacct:/a/b`.
+    fn cgroup_path<'b>(&self, membership: &'b str) -> Option<&'b str> {
+        membership.lines().find_map(|line| {
+            let (_, line) = line.split_once(':')?;
+            let (controllers, group) = line.split_once(':')?;
+            let is_here = if self.controllers.is_empty() {
+                controllers.is_empty()
+            } else {
+                let ours = |controller| self.controllers.contains(&controller);
+                !controllers.is_empty() && controllers.split(',').all(ours)
+            };
+            is_here.then_some(group)
+        })
+    }
+
+    /// Returns the directories of `group` and of its ancestors, up to the mount point.
+    fn directories(&self, group: &str) -> Vec<String> {
+        // In a container, the process's cgroup may be mounted as the root while the reported path is the host's.
+        let below = group.strip_prefix(self.root.trim_end_matches('/')).unwrap_or_default();
+        let below = if below.starts_with("/..") { "" } else { below.trim_end_matches('/') };
+        let mut directories = vec![format!("{}{below}", self.mount_point)];
+        let ends = below.rmatch_indices('/').map(|(end, _)| &below[..end]);
+        directories.extend(ends.map(|above| format!("{}{above}", self.mount_point)));
+        directories
+    }
+}
+
+type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+fn parse_number(text: &str) -> Option<u64> {
+    text.trim().parse().ok()
+}
+
+/// Reads the v2 memory limit. `memory.high` counts too: above it the process is throttled, and it cannot free memory.
+fn memory_limit_v2(text: ReadFile<'_>) -> Option<u64> {
+    let limits = ["memory.max", "memory.high"].map(|file| parse_number(&text(file)?));
+    limits.into_iter().flatten().min()
+}
+
+/// Reads the v2 CPU quota from `cpu.max`: quota and period in µs, as in `max 100000` or `150000 100000`.
+fn cpu_quota_v2(text: ReadFile<'_>) -> Option<u64> {
+    let text = text("cpu.max")?;
+    let (quota, period) = text.trim().split_once(' ')?;
+    millicpus(parse_number(quota)?, parse_number(period)?)
+}
+
+/// Reads the v1 memory limit. A huge value means unlimited.
+fn memory_limit_v1(text: ReadFile<'_>) -> Option<u64> {
+    parse_number(&text("memory.limit_in_bytes")?).filter(|&bytes| bytes < 1 << 62)
+}
+
+/// Reads the v1 CPU quota. The value -1 means unlimited.
+fn cpu_quota_v1(text: ReadFile<'_>) -> Option<u64> {
+    millicpus(parse_number(&text("cpu.cfs_quota_us")?)?, parse_number(&text("cpu.cfs_period_us")?)?)
+}
+
+fn millicpus(quota: u64, period: u64) -> Option<u64> {
+    quota.saturating_mul(1_000).checked_div(period)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limits_from_files(files: &[(&str, &str)]) -> CgroupLimits {
+        let find = |path: &str| files.iter().find(|(name, _)| *name == path);
+        CgroupLimits::detect(|path| find(path).map(|(_, text)| (*text).to_owned()))
+    }
+
+    const V2_MOUNTINFO: &str = "22 1 0:5 / /proc rw - proc proc rw\n\
+                           30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
+
+    #[test]
+    fn lowest_limit_of_all_ancestors_applies() {
+        let limits = limits_from_files(&[
+            ("/proc/self/cgroup", "0::/kubepods.slice/pod7/sunstar\n"),
+            ("/proc/self/mountinfo", V2_MOUNTINFO),
+            ("/sys/fs/cgroup/kubepods.slice/pod7/sunstar/memory.max", "max\n"),
+            ("/sys/fs/cgroup/kubepods.slice/pod7/sunstar/cpu.max", "max 100000\n"),
+            ("/sys/fs/cgroup/kubepods.slice/pod7/memory.max", "2147483648\n"),
+            ("/sys/fs/cgroup/kubepods.slice/pod7/cpu.max", "150000 100000\n"),
+            ("/sys/fs/cgroup/kubepods.slice/memory.max", "8589934592\n"),
+            ("/sys/fs/cgroup/kubepods.slice/cpu.max", "400000 100000\n"),
+        ]);
+        assert_eq!(limits, CgroupLimits { memory_bytes: Some(2 << 30), millicpus: Some(1_500) });
+    }
+
+    #[test]
+    fn a_container_sees_its_own_group_as_the_root() {
+        let files = [
+            ("/proc/self/cgroup", "0::/\n"),
+            ("/proc/self/mountinfo", V2_MOUNTINFO),
+            ("/sys/fs/cgroup/memory.max", "1073741824\n"),
+            ("/sys/fs/cgroup/memory.high", "536870912\n"),
+            ("/sys/fs/cgroup/cpu.max", "200000 100000\n"),
+        ];
+        let expected = CgroupLimits { memory_bytes: Some(512 << 20), millicpus: Some(2_000) };
+        assert_eq!(limits_from_files(&files), expected);
+        // Second case: a process that joined the container's cgroup namespace from outside sees a `/..` path.
+        let mut files = files;
+        files[0].1 = "0::/../../system.slice\n";
+        assert_eq!(limits_from_files(&files), expected);
+    }
+
+    #[test]
+    fn version_1_has_a_hierarchy_for_each_controller() {
+        let limits = limits_from_files(&[
+            (
+                "/proc/self/cgroup",
+                "12:memory:/docker/c0ffee\n5:cpu,cpuacct:/docker/c0ffee\n1:name=systemd:/docker/c0ffee\n0::/\n",
+            ),
+            (
+                "/proc/self/mountinfo",
+                "40 30 0:34 /docker/c0ffee /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n\
+                 41 30 0:35 / /sys/fs/cgroup/cpu,cpuacct ro - cgroup cgroup rw,cpu,cpuacct\n\
+                 42 30 0:36 / /sys/fs/cgroup/systemd ro - cgroup cgroup rw,xattr,name=systemd\n\
+                 43 30 0:37 / /sys/fs/cgroup/unified ro - cgroup2 cgroup2 rw\n",
+            ),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "268435456\n"),
+            ("/sys/fs/cgroup/cpu,cpuacct/docker/c0ffee/cpu.cfs_quota_us", "50000\n"),
+            ("/sys/fs/cgroup/cpu,cpuacct/docker/c0ffee/cpu.cfs_period_us", "100000\n"),
+            ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_quota_us", "-1\n"),
+            ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
+        ]);
+        assert_eq!(limits, CgroupLimits { memory_bytes: Some(256 << 20), millicpus: Some(500) });
+    }
+
+    #[test]
+    fn unlimited_cgroups_yield_no_limits() {
+        assert_eq!(limits_from_files(&[]), CgroupLimits::default());
+        let limits = limits_from_files(&[
+            ("/proc/self/cgroup", "4:memory:/\n"),
+            ("/proc/self/mountinfo", "40 30 0:34 / /m rw - cgroup cgroup rw,memory\n"),
+            ("/m/memory.limit_in_bytes", "9223372036854771712\n"),
+        ]);
+        assert_eq!(limits, CgroupLimits::default());
+    }
+}

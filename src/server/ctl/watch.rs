@@ -1,0 +1,71 @@
+//! Prints a command's output once, or repeatedly with `--watch`.
+
+use std::io::{ErrorKind, IsTerminal, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches};
+use sunstar_cli::duration_flag;
+use sunstar_remote::admin_request::AdminError;
+
+#[derive(Debug, Default)]
+pub(crate) struct CommandOutput {
+    /// The text for standard output.
+    pub(crate) text: String,
+    pub(crate) error: Option<String>,
+    pub(crate) code: u8,
+}
+
+impl CommandOutput {
+    /// Builds the output for a failed request.
+    pub(crate) fn from_error(error: &AdminError, as_json: bool) -> Self {
+        let text = if as_json { format!("{}\n", error.json()) } else { String::new() };
+        Self { text, error: Some(error.text()), code: error.exit_code() }
+    }
+}
+
+pub(super) fn watch_flag() -> Arg {
+    duration_flag("watch")
+        .num_args(0..=1)
+        .require_equals(true)
+        .default_missing_value("2")
+        .help("Refresh at this interval (default 2) until interrupted")
+}
+
+pub(crate) fn watch_interval(matches: &ArgMatches) -> Option<Duration> {
+    matches.get_one::<u64>("watch").map(|&seconds| Duration::from_secs(seconds.max(1)))
+}
+
+/// Prints the output of `render` once, or at every `interval` until interrupted.
+pub(crate) fn print_or_watch(
+    interval: Option<Duration>,
+    mut render: impl FnMut() -> CommandOutput,
+) -> ExitCode {
+    let is_screen = std::io::stdout().is_terminal();
+    loop {
+        let CommandOutput { text, error: trouble, code } = render();
+        let (clear, mut out) =
+            (if interval.is_some() && is_screen { CLEAR_SCREEN } else { "" }, std::io::stdout());
+        // Flush so that a pipe's reader gets the output now. A closed pipe is not an error.
+        let is_read = match write!(out, "{clear}{text}").and_then(|()| out.flush()) {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+                eprintln!("sunstar: cannot write the answer: {error}");
+                return ExitCode::FAILURE;
+            }
+            written => written.is_ok(),
+        };
+        if let Some(trouble) = trouble {
+            eprintln!("sunstar: {trouble}");
+        }
+        let Some(interval) = interval.filter(|_| is_read) else { return ExitCode::from(code) };
+        sleep(interval);
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "somebody watches, and wants to see it now and then")]
+fn sleep(time: Duration) {
+    std::thread::sleep(time);
+}
+
+/// The ANSI sequence that clears the screen and moves the cursor to the top.
+const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[2J";

@@ -1,0 +1,89 @@
+//! The benchmark that `sunstar dev` runs.
+
+use std::error::Error;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use sunstar_cli::failure::Failure;
+
+use super::options::Options;
+use super::signals::SignalListener;
+use crate::base::Micros;
+use crate::client::blocking::Client;
+use crate::client::{self, Command};
+use crate::load::{self, LoadOptions, Workload};
+
+/// Benchmarks `targets`, stopping early on a signal, and prints the results. The exit code is 0 only if no command failed.
+///
+/// # Errors
+/// If the benchmark cannot run.
+pub(crate) fn run_benchmark(
+    targets: Vec<String>,
+    options: &Options,
+    interrupt: &mut SignalListener,
+) -> Result<ExitCode, Failure> {
+    let load = load_options(targets, options);
+    eprintln!("\nA load for {} s, {} requests in flight:", options.duration_s, options.in_flight);
+    let report = load::run_while(&load, &mut |progress| {
+        eprintln!("{progress}");
+        !interrupt.wait(SIGNAL_POLL_TIMEOUT)
+    });
+    let report = report.map_err(Failure::general)?;
+    if options.json {
+        println!("{}", serde_json::to_string(&report).expect("a report is plain"));
+    } else {
+        println!("\n{report}");
+    }
+    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Deletes the benchmark's keys by name, since the cluster may also hold user keys. Another signal aborts this.
+///
+/// # Errors
+/// If some keys may remain.
+pub(crate) fn delete_keys(
+    targets: &[String],
+    interrupt: &mut SignalListener,
+) -> Result<(), Box<dyn Error>> {
+    let mut client = Client::connect(targets, client::Options::default())?;
+    let keys: Vec<_> =
+        (0..LoadOptions::default().key_count).map(|it| format!("load-{it:011}")).collect();
+    for batch in keys.chunks(DELETES_IN_FLIGHT_MAX) {
+        if interrupt.wait_for_new_signal(SIGNAL_POLL_TIMEOUT) {
+            return Err("stopped by a signal".into());
+        }
+        let tickets =
+            batch.iter().map(|key| client.submit(Command::Delete { key: key.as_bytes() }));
+        for ticket in tickets.collect::<Result<Vec<_>, _>>()? {
+            client.wait(ticket)?;
+        }
+    }
+    Ok(())
+}
+
+const DELETES_IN_FLIGHT_MAX: usize = 4_096;
+
+/// A minimal timeout, used to check for a signal without blocking.
+pub(super) const SIGNAL_POLL_TIMEOUT: Duration = Duration::from_micros(1);
+
+fn load_options(targets: Vec<String>, options: &Options) -> LoadOptions {
+    LoadOptions {
+        targets,
+        workload: parse_workload(&options.workload),
+        connections: options.connections.min(options.in_flight),
+        in_flight: options.in_flight,
+        duration: Micros::from_secs(options.duration_s),
+        value_size: options.value_size,
+        ..LoadOptions::default()
+    }
+}
+
+fn parse_workload(name: &str) -> Workload {
+    match name {
+        "put" => Workload::Put,
+        "append" => Workload::Append,
+        "get" => Workload::Get,
+        "mixed" => Workload::Mixed,
+        other => unreachable!("`{other}` passed the command line"),
+    }
+}

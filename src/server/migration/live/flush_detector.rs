@@ -1,0 +1,40 @@
+//! Detects whether a source database may have been flushed. A flush causes no events, and Redis 8.8 does not even count
+//! one whose client disconnects before the reply.
+//!
+//! From time to time the follower lists some keys of each database. A key that is in two listings in a row, with no
+//! event since the first, is a *witness*: after a flush, only a write could have brought it back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A sample of keys from each non-empty database.
+pub(super) type KeySample = BTreeMap<u8, BTreeSet<Vec<u8>>>;
+
+#[derive(Default)]
+pub(super) struct FlushDetector {
+    /// The previous key sample, minus keys that have had events since. A database with events always has an entry.
+    older_sample: KeySample,
+    newer_sample: KeySample,
+    /// The databases for which a flush since the start of the copy cannot be ruled out.
+    pub(super) maybe_flushed: BTreeSet<u8>,
+}
+
+impl FlushDetector {
+    pub(super) fn add(&mut self, listing: KeySample) {
+        self.older_sample = std::mem::replace(&mut self.newer_sample, listing);
+    }
+
+    pub(super) fn record_event(&mut self, database: u8, key: &[u8]) {
+        for listing in [&mut self.older_sample, &mut self.newer_sample] {
+            listing.entry(database).or_default().remove(key);
+        }
+    }
+
+    /// Flags databases whose last two samples share no key. Call after each new sample, once earlier events are recorded.
+    pub(super) fn compare_samples(&mut self) {
+        for (database, keys) in &self.older_sample {
+            if self.newer_sample.get(database).is_none_or(|latest| latest.is_disjoint(keys)) {
+                self.maybe_flushed.insert(*database);
+            }
+        }
+    }
+}

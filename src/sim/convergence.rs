@@ -1,0 +1,120 @@
+//! Detects when a cluster has converged: all replicas have caught up, and follow the newest shard map.
+
+use sunstar_base::collections::VecMap;
+use sunstar_base::{GroupId, Index, NodeId, SlotSet};
+use sunstar_placement::{GroupInfo, META, ShardMap};
+use sunstar_reactor::ReplicaView;
+
+use super::node::Membership;
+use super::process::Process;
+use super::world::World;
+
+/// The number of entries by which a replica may lag and still count as caught up.
+const LAG_ENTRIES_MAX: u64 = 16;
+
+impl World {
+    /// Describes the state of every replica, one per line.
+    pub fn describe_replicas(&self) -> String {
+        use std::fmt::Write;
+
+        let mut text = String::new();
+        for task in self.describe_admin_tasks() {
+            _ = writeln!(text, "{task}");
+        }
+        for info in self.map().all_groups() {
+            _ = writeln!(text, "in epoch {}: {info:?}", self.map().epoch);
+        }
+        for (id, node) in &self.nodes {
+            let Some(process) = &node.process else {
+                _ = writeln!(text, "{id} does not run: {:?}", node.membership);
+                continue;
+            };
+            for status in process.cores().map(|core| core.reactor.status(false)) {
+                for group in status.groups {
+                    _ = writeln!(text, "{id} {group:?}");
+                }
+            }
+            for led in process.cores().flat_map(|core| core.reactor.groups_led()) {
+                _ = writeln!(text, "{id} {led:?}");
+            }
+            for view in process.cores().flat_map(|core| core.reactor.replicas()) {
+                let ReplicaView { group, members_epoch, .. } = view;
+                _ = writeln!(text, "{id} {group} has the members of epoch {members_epoch}");
+            }
+        }
+        text
+    }
+
+    pub(super) fn served_slots(&self, group: GroupId) -> SlotSet {
+        self.invariants.slot_owners.served_slots(group).cloned().unwrap_or_default()
+    }
+
+    /// Whether every node is running and follows the newest map, and each group's replicas agree on the leader, suspect
+    /// no data loss and have applied all entries.
+    pub fn is_steady(&self) -> bool {
+        let members = self.nodes.values().filter(|node| node.membership == Membership::Member);
+        let map = self.map();
+        let mut groups: VecMap<GroupId, (Option<NodeId>, Index)> = VecMap::new();
+        for node in members {
+            let Some(process) = &node.process else { return false };
+            for core in process.cores() {
+                if core.reactor.map_epoch() != map.epoch {
+                    return false;
+                }
+                for replica in core.reactor.replicas() {
+                    let settled = replica.is_intact && replica.unapplied == 0;
+                    let seen = (replica.leader, replica.applied_index);
+                    let first = *groups.entry(replica.group).or_insert(seen);
+                    if !matches_map(&replica, node.id, map)
+                        || !settled
+                        || replica.leader.is_none()
+                        || first != seen
+                    {
+                        return false;
+                    }
+                }
+            }
+        }
+        let owned = |info: &GroupInfo| self.served_slots(info.id) == map.owned_slots(info.id);
+        groups.keys().copied().eq(map.all_groups().map(|info| info.id))
+            && map.groups.iter().all(owned)
+            && self.repairs.no_disk_is_lost()
+            && self.map_admin.is_done(map.epoch)
+    }
+
+    /// Whether every member of every group follows the newest map and keeps up. Unlike [`Self::is_steady`], this can
+    /// hold under load.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.map_admin.is_done(self.map().epoch) && self.lagging_member().is_none()
+    }
+
+    /// Returns a member for which [`Self::is_caught_up`] does not hold, with its replica if it runs one.
+    pub(super) fn lagging_member(&self) -> Option<(GroupId, NodeId, Option<ReplicaView>)> {
+        let map = self.map();
+        let members = map.all_groups().flat_map(|it| it.members.iter().map(|&node| (it.id, node)));
+        let mut replicas = members.map(|(group, node)| {
+            let cores = self.nodes[&node].process.iter().flat_map(Process::cores);
+            let home = ShardMap::home_core(group, self.nodes[&node].core_count());
+            let mut here = cores.skip(home.0.into()).take(1).flat_map(|it| it.reactor.replicas());
+            (group, node, here.find(|it| it.group == group))
+        });
+        replicas.find(|&(group, node, replica)| {
+            !replica.is_some_and(|it| {
+                let newest = self.invariants.visible_index.get(&group).copied().unwrap_or_default();
+                let keeps_up = it.applied_index.plus(LAG_ENTRIES_MAX) >= newest;
+                matches_map(&it, node, map) && it.is_intact && it.leader.is_some() && keeps_up
+            })
+        })
+    }
+}
+
+/// Whether a replica matches the map: no migration is pending, and it votes exactly if the map lists its node.
+fn matches_map(replica: &ReplicaView, node: NodeId, map: &ShardMap) -> bool {
+    let Some(info) = map.group(replica.group) else { return false };
+    if replica.is_voter != info.members.contains(&node) {
+        return false;
+    }
+    let settled = replica.arriving_slots + replica.leaving_slots == 0 && replica.epoch == map.epoch;
+    // The extra lanes of a multi-leader group own no slots, and have the same members as their group.
+    info.id == META || info.id.lane() > 0 || settled && replica.members_epoch >= info.members_epoch
+}

@@ -1,0 +1,265 @@
+//! One event-loop turn of a core: drain the inbox, run the reactor, and perform its effects one by one.
+
+use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
+use sunstar_reactor::{
+    AdminAnswer, CloseConnection, CoreMessage, CoreSend, Effects, Input, LocalReplies, LogRead,
+    LogWrite, MapWrite, PeerSend, Reply, SnapshotWrite,
+};
+use sunstar_wal::SegmentId;
+use sunstar_wire::client::is_local;
+use sunstar_wire::pubsub::ToGateway;
+
+use super::disk::Disk;
+use super::environment::{Environment, wire_of};
+use super::event::Event;
+use super::inbox::InboxItem;
+use super::process::Process;
+
+/// The maximum base duration of an event-loop turn, in µs.
+const TURN_MICROS_MAX: u64 = 50;
+
+/// The delay before the simulated service manager restarts a process that exited by itself.
+const RESTART_DELAY: Micros = Micros::from_millis(100);
+
+/// One I/O action that a reactor requests.
+#[derive(Debug)]
+enum Effect {
+    SendToPeer(PeerSend),
+    WriteLog(LogWrite),
+    Read(LogRead),
+    SendToCore(CoreSend),
+    Reply(Reply),
+    LocalReplies(LocalReplies),
+    KeyChanges(Vec<Change>),
+    PubSub(ToGateway),
+    Close(CloseConnection),
+    CreateSegment(SegmentId),
+    ExpediteSegment(SegmentId),
+    RemoveSegment(SegmentId),
+    Snapshot(SnapshotWrite),
+    RemoveSnapshots(GroupId),
+    AdminResponse(AdminAnswer),
+    WriteMap(MapWrite),
+}
+
+/// The network, disk and clock on which a core performs its I/O.
+pub(super) struct IoContext<'a> {
+    pub(super) env: &'a mut Environment,
+    pub(super) disk: &'a mut Disk,
+    pub(super) admin_responses: &'a mut Vec<AdminAnswer>,
+    /// The current time by the node's clock.
+    pub(super) now: Time,
+    /// The offset from `now` to the node's wall-clock time, in µs.
+    pub(super) wall_offset: u64,
+}
+
+impl IoContext<'_> {
+    pub(super) const fn clocks(&self) -> (Time, WallTime) {
+        (self.now, WallTime(self.now.0 + self.wall_offset))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TurnOutcome {
+    /// The reactor did not run.
+    Idle,
+    /// The reactor ran, and all of its effects were performed.
+    Done,
+    /// The process crashed before all effects were performed. The caller must kill it.
+    Crashed,
+}
+
+impl Process {
+    pub(super) fn run_turn(&mut self, core: CoreId, io: &mut IoContext<'_>) -> TurnOutcome {
+        if std::mem::take(&mut self.core(core).tick_is_due) {
+            self.on_tick(core, io);
+        }
+        for item in std::mem::take(&mut self.core(core).inbox) {
+            self.handle_inbox_item(core, io, item);
+        }
+        self.pump_gateway(core, io);
+        let outcome = self.finish_turn(core, io);
+        if outcome != TurnOutcome::Crashed
+            && let Some(transport) = &mut self.core(core).transport
+        {
+            transport.gateway.end_turn();
+            self.pump_gateway(core, io);
+        }
+        let own = self.core(core);
+        if own.has_input || own.reactor.deadline() == Time(0) {
+            self.wake(io.env, core);
+        }
+        outcome
+    }
+
+    pub(super) fn on_tick(&mut self, core: CoreId, io: &mut IoContext<'_>) {
+        self.expire_handshakes(core, io);
+        self.core(core).peering.tick(io.now);
+        self.pump_peering(core, io);
+        self.tick_gateway(core, io);
+        let free_bytes = if io.disk.is_full() { 0 } else { self.free_bytes };
+        self.core(core).reactor.record_free_space(free_bytes);
+        io.disk.advance_end_mark(io.env.now, core, self.core(core).reactor.durable_log_end());
+    }
+
+    fn handle_inbox_item(&mut self, core: CoreId, io: &mut IoContext<'_>, item: InboxItem) {
+        let (own, now) = (self.core(core), io.now);
+        match item {
+            InboxItem::Input(input) => own.step(now, input),
+            InboxItem::Disk(done) => {
+                own.step(now, done.to_input().expect("who dies of it takes no turn"));
+            }
+            InboxItem::PeerUpdate(update) => {
+                own.peering.handle_event(now, update);
+                self.pump_peering(core, io);
+            }
+            InboxItem::Gateway(from, message) => {
+                own.transport().gateway.on_message(from.0, *message, now);
+            }
+            InboxItem::Socket(wire) => self.adopt_socket(core, io, wire),
+            InboxItem::Readable(wire) => self.read(core, io, wire),
+        }
+    }
+
+    fn finish_turn(&mut self, core: CoreId, io: &mut IoContext<'_>) -> TurnOutcome {
+        let (me, now) = (self.node, io.now);
+        let own = self.core(core);
+        if own.reactor.deadline() <= now {
+            own.step(now, Input::Tick);
+        }
+        if !std::mem::take(&mut own.has_input) {
+            return TurnOutcome::Idle;
+        }
+        let mut effects = Effects::default();
+        own.reactor.finish_turn(now, &mut effects);
+        own.reactor.check_invariants();
+        own.turn_count += 1;
+        let spent =
+            own.input_meter.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
+        own.busy_until = io.env.now + spent + Micros(io.env.random.u64(1..=TURN_MICROS_MAX));
+        if effects.log_unreadable.is_some() {
+            io.env.schedule_in(RESTART_DELAY, Event::StartNode { node: me });
+            return TurnOutcome::Crashed;
+        }
+        // Adopt the new map first, because the other effects may address nodes that it adds.
+        if let Some(map) = effects.map_adopted.take() {
+            io.env.trace.log(io.env.now, || format!("{me} {core} goes by epoch {}", map.epoch));
+            // The map must already be stored: a node that restarted with an older map could undo its own actions.
+            if let Ok(kept) = io.disk.stored_map() {
+                let kept = kept.map(|kept| kept.epoch);
+                assert!(
+                    kept >= Some(map.epoch),
+                    "{me} uses epoch {}, and has kept {kept:?}",
+                    map.epoch
+                );
+            }
+            io.env.record_map(map.clone());
+            own.peering.adopt_map(now, map);
+            self.pump_peering(core, io);
+        }
+        if let Some(unwatched) = effects.unwatched_nodes.take() {
+            self.core(core).peering.set_unwatched_nodes(now, &unwatched);
+            self.pump_peering(core, io);
+        }
+        if let Some((_, freshness)) = effects.user_table.take() {
+            self.core(core).set_users_freshness(freshness);
+        }
+        self.mark_busy();
+        for effect in order_effects(effects, &mut io.env.random) {
+            if self.count_down_to_crash() {
+                return TurnOutcome::Crashed;
+            }
+            self.perform_effect(core, io, effect);
+        }
+        TurnOutcome::Done
+    }
+
+    fn perform_effect(&mut self, core: CoreId, io: &mut IoContext<'_>, effect: Effect) {
+        let true_now = io.env.now;
+        match effect {
+            Effect::SendToPeer(send) => self.send_to_peer(core, io, send),
+            Effect::SendToCore(CoreSend { to, message }) => {
+                self.send_to_core(core, io, to, message)
+            }
+            Effect::Reply(Reply { connection, bytes }) => {
+                self.send_bytes(io.env, wire_of(connection), &bytes);
+            }
+            Effect::LocalReplies(LocalReplies { connection, replies }) => {
+                self.core(core).transport().local_replies(connection, replies, io.now);
+            }
+            Effect::KeyChanges(changes) => {
+                self.core(core).transport().gateway.on_keys_changed(changes);
+            }
+            Effect::PubSub(message) => self.pass_to_gateway(core, message, io.now),
+            Effect::Close(CloseConnection { connection, reason }) => {
+                assert!(!is_local(connection), "the reactor cannot read its own gateway: {reason}");
+                self.close(core, io, wire_of(connection));
+            }
+            Effect::AdminResponse(answer) => io.admin_responses.push(answer),
+            Effect::WriteMap(write) => io.disk.write_map(true_now, write),
+            Effect::WriteLog(write) => {
+                io.env.trace.hash_bytes(&write.bytes);
+                io.disk.write(true_now, core, write);
+            }
+            Effect::Read(read) => io.disk.read(true_now, core, read),
+            Effect::CreateSegment(segment) => io.disk.create_segment(true_now, core, segment),
+            Effect::ExpediteSegment(segment) => io.disk.expedite_segment(true_now, core, segment),
+            Effect::RemoveSegment(segment) => io.disk.remove_segment(core, segment),
+            Effect::Snapshot(write) => {
+                io.env.trace.hash_bytes(&write.bytes);
+                io.disk.write_snapshot(true_now, core, write);
+            }
+            Effect::RemoveSnapshots(group) => io.disk.remove_snapshots(true_now, core, group),
+        }
+    }
+
+    fn send_to_core(
+        &mut self,
+        core: CoreId,
+        io: &mut IoContext<'_>,
+        to: CoreId,
+        message: CoreMessage,
+    ) {
+        match message {
+            CoreMessage::Request { connection, frame } if self.core_queues_full => {
+                let input = Input::NotForwarded { connection, frame: &frame };
+                self.core(core).step(io.now, input);
+            }
+            message => {
+                let place = self.address(to);
+                io.env.send_to_core(
+                    place,
+                    InboxItem::Input(Input::CoreMessage { from: core, message }),
+                );
+            }
+        }
+    }
+}
+
+/// Lists the effects, usually in the order in which `io` performs them. The kinds are sometimes shuffled, because no
+/// order between them is guaranteed.
+fn order_effects(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
+    // Keep replies and closes in one list, so that a connection is closed only after its replies are sent.
+    let replies = effects.replies.into_iter().map(Effect::Reply);
+    let replies = replies.chain(effects.local_replies.into_iter().map(Effect::LocalReplies));
+    let changes = Some(effects.invalidations).filter(|it| !it.is_empty()).map(Effect::KeyChanges);
+    let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
+    let mut kinds: [Vec<Effect>; 12] = [
+        effects.peer_sends.into_iter().map(Effect::SendToPeer).collect(),
+        effects.log_writes.into_iter().map(Effect::WriteLog).collect(),
+        effects.log_reads.into_iter().map(Effect::Read).collect(),
+        effects.core_sends.into_iter().map(Effect::SendToCore).collect(),
+        replies.chain(changes).chain(effects.closes.into_iter().map(Effect::Close)).collect(),
+        effects.prepare_segments.into_iter().map(|it| Effect::CreateSegment(it.segment)).collect(),
+        effects.urgent_segment.into_iter().map(Effect::ExpediteSegment).collect(),
+        effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),
+        effects.snapshot_writes.into_iter().map(Effect::Snapshot).collect(),
+        effects.snapshot_removals.into_iter().map(Effect::RemoveSnapshots).collect(),
+        effects.admin_answers.into_iter().map(Effect::AdminResponse).collect(),
+        effects.map_write.into_iter().map(Effect::WriteMap).collect(),
+    ];
+    if random.u32(0..4) == 0 {
+        random.shuffle(&mut kinds);
+    }
+    kinds.into_iter().flatten().collect()
+}

@@ -1,0 +1,185 @@
+//! The clients of a lifecycle run. They increment counters, which have the same names in all clusters.
+//!
+//! Redis clients go to any node that was ever configured for their cluster, including former members. Each cluster
+//! counts in bits of its own, so a reply shows which cluster gave it. Each cluster also has one native client for its
+//! whole life, which keeps the first nodes' addresses although other clusters come to use them.
+
+use fastrand::Rng;
+use sunstar_base::collections::{VecMap, VecSet};
+use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_client::Options;
+use sunstar_history::{self as history, Operation};
+
+use super::{Host, NodeInstance, lifecycle_failure};
+use crate::client::{Client, Records};
+use crate::packet::Port;
+use crate::run_report::{CommandCounts, Failure};
+use crate::world::{ClientEvent, World};
+
+/// The maximum number of clusters in a run, so that all their counts fit into one integer.
+pub(super) const CLUSTERS_MAX: usize = 4;
+const BITS_PER_CLUSTER: usize = 15;
+
+/// The Redis clients' counters, one in each third of the slots.
+const COUNTER_KEYS: [&str; 3] = ["b", "c", "a"];
+
+const REPLY_TIMEOUT: Micros = Micros::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Clients {
+    /// The client state for each cluster, by cluster index.
+    clusters: Vec<CounterWorkload>,
+    pipelines: VecMap<ConnectionId, Pipeline>,
+    last_connection: u64,
+    /// The last answered pipeline of each host: when it was sent, and its error, if any.
+    last_answered: VecMap<Host, (Time, Option<String>)>,
+    pub(super) are_paused: bool,
+    pub(super) command_counts: CommandCounts,
+}
+
+struct CounterWorkload {
+    sent: u64,
+    /// The counter values that were acknowledged, for each key.
+    acknowledged: [VecSet<u64>; COUNTER_KEYS.len()],
+    native_client: Client,
+    records: Records,
+}
+
+/// A pipeline that increments each key once, on its own connection.
+struct Pipeline {
+    node: NodeInstance,
+    sent_at: Time,
+    /// The highest count of each key that was acknowledged before `sent_at`.
+    lower_bounds: [u64; COUNTER_KEYS.len()],
+    received: String,
+}
+
+impl Clients {
+    pub(super) fn add_cluster(&mut self, first_nodes: &[NodeInstance], random: Rng) {
+        let addresses: Vec<String> =
+            first_nodes.iter().map(|it| it.node_info().client_address).collect();
+        let (number, never) = (self.clusters.len() as u64 + 1, Time(u64::MAX / 2));
+        let options = Options { operation_timeout: Micros::from_secs(60), ..Options::default() };
+        let native_client = Client::new(number, &addresses, options, random, never);
+        let (sent, acknowledged, records) = Default::default();
+        self.clusters.push(CounterWorkload { sent, acknowledged, native_client, records });
+    }
+
+    /// Writes through `node`, and through its cluster's native client if that is idle.
+    pub(super) fn write(&mut self, node: NodeInstance, world: &mut World) -> Result<(), Failure> {
+        if self.are_paused {
+            return Ok(());
+        }
+        self.send_pipeline_to(node, world);
+        let CounterWorkload { native_client, records, .. } = &mut self.clusters[node.cluster];
+        if native_client.pending_commands().len() == 0 {
+            let increment = Operation::Increment { delta: 1 };
+            native_client.submit(b"native".to_vec(), increment, world.now());
+        }
+        native_client.run_due_work(None, world, records)
+    }
+
+    /// Sends a pipeline to `node`, unless one is in flight there.
+    pub(super) fn send_pipeline_to(&mut self, node: NodeInstance, world: &mut World) {
+        let open = self.pipelines.iter().find(|(_, it)| it.node.host == node.host);
+        if let Some((&connection, pipeline)) = open {
+            if world.now().since(pipeline.sent_at) < REPLY_TIMEOUT {
+                return;
+            }
+            self.abandon_pipeline(connection, world);
+        }
+        self.last_connection += 1;
+        let (connection, counters) =
+            (ConnectionId(self.last_connection), &mut self.clusters[node.cluster]);
+        counters.sent += 1;
+        let lower_bounds =
+            counters.acknowledged.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
+        let (sent_at, received) = (world.now(), String::new());
+        self.pipelines.insert(connection, Pipeline { node, sent_at, lower_bounds, received });
+        world.connect(connection, &Port::Redis.address(node.host));
+        let lines =
+            COUNTER_KEYS.map(|key| format!("INCRBY {key} {}\r\n", increment_amount(node.cluster)));
+        world.send_uncorrupted(connection, lines.concat().as_bytes());
+    }
+
+    /// Checks that `node` has acknowledged a whole pipeline that was sent at `since` or later.
+    pub(super) fn check_served(&self, node: NodeInstance, since: Time) -> Result<(), String> {
+        match self.last_answered.get(&node.host) {
+            Some((sent_at, None)) if *sent_at >= since => Ok(()),
+            last => Err(format!("{node:?} has last answered {last:?}")),
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: ClientEvent, world: &mut World) -> Result<(), Failure> {
+        // Native clients are numbered from 1.
+        let number = usize::try_from(event.client()).expect("a few clients");
+        if let Some(cluster) = number.checked_sub(1) {
+            let CounterWorkload { native_client, records, .. } = &mut self.clusters[cluster];
+            native_client.handle(&event, world.now());
+            return native_client.run_due_work(None, world, records);
+        }
+        match event {
+            ClientEvent::Received { connection, bytes } => {
+                let pipeline = self.pipelines.get_mut(&connection).expect("it is open");
+                pipeline.received += &String::from_utf8_lossy(&bytes);
+                if pipeline.received.matches('\n').count() == COUNTER_KEYS.len() {
+                    world.close(connection);
+                    let pipeline = self.pipelines.remove(&connection).expect("it is open");
+                    return self.check_replies(&pipeline, world);
+                }
+            }
+            ClientEvent::Closed { connection } => self.abandon_pipeline(connection, world),
+            ClientEvent::Connected { .. } | ClientEvent::Timer { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Ends the native clients, and checks that each has seen one linearizable counter.
+    pub(super) fn check_histories(&mut self, world: &mut World) -> Result<(), Failure> {
+        for CounterWorkload { native_client, mut records, .. } in self.clusters.drain(..) {
+            native_client.terminate(world, &mut records);
+            if let Some(finding) = history::check(&records).iter().find(|it| !it.is_clean()) {
+                let what = "a native client's history cannot be";
+                return Err(lifecycle_failure(world, what, finding.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    fn abandon_pipeline(&mut self, connection: ConnectionId, world: &mut World) {
+        world.close(connection);
+        self.pipelines.remove(&connection);
+        self.command_counts.unknown += COUNTER_KEYS.len() as u64;
+    }
+
+    fn check_replies(&mut self, pipeline: &Pipeline, world: &World) -> Result<(), Failure> {
+        let &Pipeline { node, sent_at, lower_bounds, .. } = pipeline;
+        let (counters, unit, mut error) =
+            (&mut self.clusters[node.cluster], increment_amount(node.cluster), None);
+        for (key, reply) in pipeline.received.lines().enumerate() {
+            let Some(value) = reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()) else {
+                self.command_counts.unknown += 1;
+                error = Some(reply.to_owned());
+                continue;
+            };
+            let count = value / unit;
+            let broken = if value % unit != 0 || count > counters.sent {
+                "a counter has writes that its cluster's clients never sent"
+            } else if count <= lower_bounds[key] || !counters.acknowledged[key].insert(count) {
+                "an acknowledged write is lost"
+            } else {
+                self.command_counts.applied += 1;
+                continue;
+            };
+            let (name, bound) = (COUNTER_KEYS[key], lower_bounds[key]);
+            let detail = format!("{node:?} counts {count} ({value:#x}) for {name}, after {bound}");
+            return Err(lifecycle_failure(world, broken, detail));
+        }
+        self.last_answered.insert(node.host, (sent_at, error));
+        Ok(())
+    }
+}
+
+const fn increment_amount(cluster: usize) -> u64 {
+    1 << (BITS_PER_CLUSTER * cluster)
+}

@@ -1,0 +1,132 @@
+//! The operator's procedures, by the steps of `sunstar start` and `sunstar ctl`.
+
+use sunstar_base::{CoreId, NodeId};
+use sunstar_peering::InitialState;
+use sunstar_placement::{DEFAULT_REPLICAS, ShardMap};
+use sunstar_reactor::{AdminOutcome, GroupError, GroupOperation, Input, PlacementOperation};
+
+use super::{Cluster, Host, LifecycleRun, NodeInstance};
+use crate::inbox::InboxItem;
+use crate::map_admin::join_operation;
+use crate::run_report::Failure;
+use crate::world::World;
+
+impl LifecycleRun<'_, '_> {
+    /// Creates a cluster on `hosts`, and grows it until it can lose a node. Returns its index.
+    pub(super) fn create_cluster(&mut self, hosts: &[Host]) -> Result<usize, Failure> {
+        let cluster = self.clusters.len();
+        let instance = |(name, &host)| NodeInstance { cluster, node_id: NodeId(name), host };
+        let mut nodes: Vec<NodeInstance> = (1..).zip(hosts).map(instance).collect();
+        let (first_nodes, members, last_node_id) =
+            (nodes.clone(), nodes.clone(), hosts.len() as u64);
+        self.clusters.push(Cluster { first_nodes, members, last_node_id, ..Cluster::default() });
+        self.clients.add_cluster(&nodes, self.random.fork());
+        self.random.shuffle(&mut nodes);
+        for node in nodes {
+            self.start_blank(node, InitialState::Auto);
+            let pause = self.random.u64(..800);
+            self.wait(pause)?;
+        }
+        self.await_healthy(cluster)?;
+        self.clusters[cluster].identity = self.world.nodes[&hosts[0]].identity.cluster;
+        (hosts.len()..DEFAULT_REPLICAS).try_for_each(|_| self.add_node(cluster))?;
+        Ok(cluster)
+    }
+
+    /// Adds a node, if a host is free.
+    pub(super) fn add_node(&mut self, cluster: usize) -> Result<(), Failure> {
+        let Some(host) = self.free_hosts().pop() else { return Ok(()) };
+        self.record_event(cluster, "join");
+        self.clusters[cluster].last_node_id += 1;
+        let node =
+            NodeInstance { cluster, node_id: NodeId(self.clusters[cluster].last_node_id), host };
+        self.install_node(node);
+        self.edit_map(cluster, &join_operation(node.node_info()))?;
+        let id = node.node_id;
+        let map = self.retry_until_ok("no map names a node that was added", |run| {
+            run.newest_map(cluster)
+                .filter(|map| map.node(id).is_some())
+                .cloned()
+                .ok_or_else(String::new)
+        })?;
+        self.clusters[cluster].members.push(node);
+        self.start_joined(node, map);
+        self.await_healthy(cluster)
+    }
+
+    /// Drains and removes a node, whether it runs or not.
+    pub(super) fn decommission(&mut self, node: NodeInstance) -> Result<(), Failure> {
+        self.record_event(node.cluster, "decommission");
+        self.clusters[node.cluster].members.retain(|it| *it != node);
+        self.edit_map(node.cluster, &PlacementOperation::Drain { node: node.node_id })?;
+        self.edit_map(node.cluster, &PlacementOperation::RemoveNode { node: node.node_id })?;
+        self.retire(node);
+        Ok(())
+    }
+
+    /// Readmits a node's new disk, once each group has committed the removal of the old one.
+    pub(super) fn readmit(&mut self, node: NodeInstance) -> Result<(), Failure> {
+        let NodeInstance { cluster, node_id, .. } = node;
+        let incarnation = self.retry_until_ok("a wiped node does not find its cluster", |run| {
+            let is_home =
+                run.world.nodes[&node.host].identity.cluster == run.clusters[cluster].identity;
+            let process = run.process(node).filter(|_| is_home);
+            process.map(|it| it.incarnation).ok_or_else(|| format!("{node:?}"))
+        })?;
+        self.retry_until_ok("a wiped node cannot be replaced", |run| {
+            let mut groups = run.group_memberships(cluster)?;
+            groups.retain(|(_, it)| {
+                let is_out = it.incarnations.get(&node_id) == Some(&incarnation)
+                    || it.replicas.iter().all(|replica| replica.node != node_id);
+                !(is_out && it.committed && it.outgoing.is_empty())
+            });
+            for (leader, members) in &groups {
+                let (group, operation) =
+                    (members.group, GroupOperation::Replace { node: node_id, incarnation });
+                let core = ShardMap::home_core(group, run.world.nodes[&leader.host].core_count());
+                run.send_input(*leader, core, Input::AdminGroup { ticket: 0, group, operation });
+            }
+            let by = run.any_member(cluster);
+            let World { nodes, env, .. } = &mut run.world;
+            let machine = nodes.get_mut(&by.host).expect("a host of the pool");
+            let is_in =
+                groups.is_empty() && by != node && machine.readmit_peer(env, node_id, incarnation);
+            is_in.then_some(()).ok_or_else(|| format!("{groups:?}"))
+        })
+    }
+
+    pub(super) fn any_member(&mut self, cluster: usize) -> NodeInstance {
+        *self.random.choice(&self.clusters[cluster].members).expect("the cluster has members")
+    }
+
+    /// Retries a shard map change at random members until it succeeds.
+    fn edit_map(&mut self, cluster: usize, operation: &PlacementOperation) -> Result<(), Failure> {
+        self.last_request_id += 1;
+        let (ticket, mut obstacle) = (self.last_request_id, "no answer".to_owned());
+        self.retry_until_ok("the shard master does not make a change", |run| {
+            let answers = run.world.nodes.values_mut().flat_map(|it| it.replies.drain(..));
+            for answer in answers.filter(|it| it.ticket == ticket) {
+                match answer.answer {
+                    AdminOutcome::Placement(Err(it)) if it.reason != GroupError::NoChange => {
+                        obstacle = it.message;
+                    }
+                    _ => return Ok(()),
+                }
+            }
+            let recipient = run.any_member(cluster);
+            run.send_input(
+                recipient,
+                CoreId(0),
+                Input::Placement { ticket, operation: operation.clone() },
+            );
+            Err(format!("{operation:?}: {obstacle}"))
+        })
+    }
+
+    fn send_input(&mut self, node: NodeInstance, core: CoreId, input: Input<'static>) {
+        let World { nodes, env, .. } = &mut self.world;
+        if let Some(process) = nodes.get_mut(&node.host).and_then(|it| it.process.as_mut()) {
+            process.push_input(env, core, InboxItem::Input(input));
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! The operator scenarios of a lifecycle run. Each starts and must end with healthy clusters.
+
+use sunstar_base::Micros;
+use sunstar_peering::InitialState;
+use sunstar_placement::DEFAULT_REPLICAS;
+
+use super::clients::CLUSTERS_MAX;
+use super::{Host, LifecycleRun, NodeInstance};
+use crate::event::{Event, FaultEnd};
+use crate::run_report::{Failure, Limits};
+
+/// Enough milliseconds for groups to replace a lost leader, and for every log's end marker to be written.
+const SETTLE_MS: u64 = 4_000;
+
+const MEMBERS_MAX: usize = 6;
+
+type Scenario<S> = fn(&mut S, usize) -> Result<(), Failure>;
+
+impl LifecycleRun<'_, '_> {
+    pub(super) fn run_scenario(&mut self, limits: &Limits) -> Result<(), Failure> {
+        let mut episodes: Vec<(&str, Scenario<Self>)> = vec![
+            ("resize", Self::resize_cluster),
+            ("migrate", Self::migrate_hosts),
+            ("revive", Self::boot_retired_nodes),
+            ("wipe", Self::wipe_member),
+            ("roll-back", Self::roll_back_disk),
+            ("lose-tail", Self::lose_tail),
+            ("lose-spares", Self::kill_spare_nodes),
+            ("rebuild", Self::rebuild_cluster),
+            ("power-loss", Self::lose_power),
+        ];
+        episodes.retain(|(name, _)| !limits.without.contains(*name));
+        let Some((_, episode)) = self.random.choice(episodes) else { return Ok(()) };
+        let cluster = self.random.choice(self.live_clusters()).expect("there are two");
+        let node = self.any_member(cluster);
+        self.disk_copies.push((node, self.world.nodes[&node.host].copy_disk()));
+        self.clients.are_paused = false;
+        episode(self, cluster)?;
+        while self.pending_crash.is_some() {
+            self.run_round()?;
+        }
+        self.live_clusters().into_iter().try_for_each(|it| self.await_healthy(it))
+    }
+
+    /// Adds a node, or decommissions one that may have died first.
+    fn resize_cluster(&mut self, cluster: usize) -> Result<(), Failure> {
+        let size = self.members(cluster).len();
+        self.schedule_random_faults(cluster);
+        if size <= self.random.usize(DEFAULT_REPLICAS..MEMBERS_MAX) {
+            return self.add_node(cluster);
+        }
+        let node = self.any_member(cluster);
+        if self.random.bool() {
+            self.kill(node);
+        }
+        self.decommission(node)
+    }
+
+    /// Replaces the three oldest nodes with new machines, and then boots the old ones again.
+    fn migrate_hosts(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.record_event(cluster, "migrate");
+        if self.random.bool() {
+            (self.members(cluster).len()..2 * DEFAULT_REPLICAS)
+                .try_for_each(|_| self.add_node(cluster))?;
+        }
+        for node in self.members(cluster).into_iter().take(DEFAULT_REPLICAS) {
+            if self.members(cluster).len() == DEFAULT_REPLICAS {
+                self.add_node(cluster)?;
+            }
+            if self.members(cluster).len() > DEFAULT_REPLICAS {
+                self.schedule_random_faults(cluster);
+                self.decommission(node)?;
+                self.await_healthy(cluster)?;
+            }
+        }
+        self.boot_retired_nodes(cluster)
+    }
+
+    /// Boots the retired nodes of all clusters with their old flags, if their hosts are unused.
+    fn boot_retired_nodes(&mut self, _cluster: usize) -> Result<(), Failure> {
+        // Cancel any pending crash: a retired founder that found all initial nodes down would create a new cluster.
+        self.pending_crash = None;
+        let are_wiped = self.random.u8(..3) > 0;
+        for (node, disk) in std::mem::take(&mut self.retired_nodes) {
+            if self.node_by_host.contains_key(&node.host) {
+                self.retired_nodes.push((node, disk));
+            } else if are_wiped && self.is_initial_node(node) {
+                self.record_event(node.cluster, "revive-wiped");
+                // Without a live initial node, only `--initial-cluster-state` distinguishes a retired node from a new one.
+                let is_answered =
+                    self.members(node.cluster).iter().any(|&it| self.is_initial_node(it));
+                let is_auto = is_answered && self.random.bool();
+                let state = if is_auto { InitialState::Auto } else { InitialState::Existing };
+                self.start_blank(node, state);
+            } else {
+                self.record_event(node.cluster, "revive");
+                self.install_node(node);
+                self.world.node_mut(node.host).remount(disk);
+                self.restart(node);
+            }
+        }
+        self.wait(SETTLE_MS)
+    }
+
+    /// Wipes a member's disk, restarts the member with its usual flags, and readmits it.
+    fn wipe_member(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.record_event(cluster, "wipe");
+        let node =
+            if self.random.bool() { self.members(cluster)[0] } else { self.any_member(cluster) };
+        self.replace_disk(node)
+    }
+
+    fn replace_disk(&mut self, node: NodeInstance) -> Result<(), Failure> {
+        let cluster = node.cluster;
+        if !self.is_initial_node(node) {
+            self.start_joined(node, self.newest_map(cluster).expect("all run").clone());
+            return self.readmit(node);
+        }
+        let state = self.clusters[cluster].initial_state;
+        self.start_blank(node, state);
+        let founds_alone =
+            state == InitialState::Auto && self.clusters[cluster].first_nodes.len() == 1;
+        if !founds_alone && self.random.bool() {
+            // Stop former members first: a node that reaches only them would mistake them for its cluster.
+            self.stop_non_members();
+            let others: Vec<NodeInstance> =
+                self.members(cluster).into_iter().filter(|it| *it != node).collect();
+            self.kill_all(&others);
+            self.wait(SETTLE_MS)?;
+            self.restart_all(&others);
+        }
+        self.wait(SETTLE_MS)?;
+        if self.process(node).is_none() {
+            // The node does not start because two clusters claim it, so stop the former members.
+            self.stop_non_members();
+        }
+        self.schedule_random_faults(cluster);
+        self.readmit(node)
+    }
+
+    fn roll_back_disk(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.wait(1_000)?;
+        let copies: Vec<usize> = (0..self.disk_copies.len())
+            .filter(|&at| self.disk_copies[at].0.cluster == cluster)
+            .collect();
+        let (node, copy) =
+            self.disk_copies.swap_remove(self.random.choice(copies).expect("one was just taken"));
+        self.record_event(cluster, "roll-back");
+        // The restored node votes by its old log until a leader contacts it. With a lagging or former member, it could
+        // form a majority that lacks writes.
+        self.stop_non_members();
+        self.kill(node);
+        // Usually pause the writes, since they would trigger a snapshot that hides an undetected loss.
+        self.clients.are_paused = self.random.u8(..4) > 0;
+        self.wait(SETTLE_MS)?;
+        self.world.node_mut(node.host).remount(copy);
+        self.restart(node);
+        if !self.members(cluster).into_iter().any(|other| self.trusts_map_from(node, other)) {
+            // The restored disk is too old for the node to recognize any member, so its data directory must be wiped.
+            self.record_event(cluster, "outdated");
+            self.wait(SETTLE_MS)?;
+            return self.replace_disk(node);
+        }
+        if self.random.bool() {
+            let pause = self.random.u64(..1_500);
+            self.wait(pause)?;
+            self.restart(node);
+        }
+        Ok(())
+    }
+
+    /// Whether `node` lists `other` and knows no older disk of it. Only then does `node` accept a newer map from `other`.
+    fn trusts_map_from(&self, node: NodeInstance, other: NodeInstance) -> bool {
+        let peering = self.process(node).expect("it was a member then").peering();
+        let disk = self.process(other).expect("all run").incarnation;
+        peering.nodes().contains_key(&other.node_id)
+            && peering.incarnations().known(other.node_id).is_none_or(|it| it.incarnation == disk)
+    }
+
+    /// Makes one member miss writes and another lose them with its log's tail, then restarts these two before the rest.
+    fn lose_tail(&mut self, cluster: usize) -> Result<(), Failure> {
+        let mut nodes = self.members(cluster);
+        self.random.shuffle(&mut nodes);
+        self.kill(nodes[0]);
+        self.await_service(&nodes[1..])?;
+        self.clients.are_paused = true;
+        self.wait(SETTLE_MS)?;
+        self.kill_all(&nodes);
+        if self.world.node_mut(nodes[1].host).disk.lose_tail() {
+            self.record_event(cluster, "lose-tail");
+        }
+        self.clients.are_paused = false;
+        self.restart_all(&nodes[..2]);
+        self.wait(SETTLE_MS)?;
+        self.restart_all(&nodes[2..]);
+        self.schedule_random_faults(cluster);
+        Ok(())
+    }
+
+    /// Kills all members that hold neither keys nor the shard master, then restarts or decommissions each.
+    fn kill_spare_nodes(&mut self, cluster: usize) -> Result<(), Failure> {
+        (self.members(cluster).len()..DEFAULT_REPLICAS + 2)
+            .try_for_each(|_| self.add_node(cluster))?;
+        let map = self.newest_map(cluster).expect("all run");
+        let holds = |node: &NodeInstance| {
+            let owners = map.groups.iter().filter(|it| !map.owned_slots(it.id).is_empty());
+            owners.chain([&map.meta]).any(|it| it.members.contains(&node.node_id))
+        };
+        let (holders, spares): (Vec<_>, Vec<_>) =
+            self.members(cluster).into_iter().partition(holds);
+        if spares.is_empty() {
+            return Ok(());
+        }
+        self.record_event(cluster, "lose-spares");
+        self.kill_all(&spares);
+        self.wait(SETTLE_MS)?;
+        self.await_service(&holders)?;
+        for spare in spares {
+            self.schedule_random_faults(cluster);
+            if self.random.u8(..4) == 0 {
+                self.restart(spare);
+            } else {
+                self.decommission(spare)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Abandons a cluster, creates it again with the same flags, and then boots its old nodes.
+    fn rebuild_cluster(&mut self, cluster: usize) -> Result<(), Failure> {
+        let hosts: Vec<Host> =
+            self.clusters[cluster].first_nodes.iter().map(|it| it.host).collect();
+        self.stop_non_members();
+        let is_taken = |host| self.node_by_host.get(host).is_some_and(|it| it.cluster != cluster);
+        if self.clusters.len() == CLUSTERS_MAX || hosts.iter().any(is_taken) {
+            return Ok(());
+        }
+        if self.members(cluster).len() < MEMBERS_MAX {
+            self.add_node(cluster)?;
+        }
+        self.record_event(cluster, "rebuild");
+        for node in self.members(cluster) {
+            self.retire(node);
+        }
+        // Do not boot the old initial nodes: once wiped, they would be indistinguishable from the new ones.
+        let first_nodes = &self.clusters[cluster].first_nodes;
+        self.retired_nodes.retain(|(node, _)| !first_nodes.contains(node));
+        let rebuilt = self.create_cluster(&hosts)?;
+        if hosts.len() > 1 || self.random.bool() {
+            self.clusters[rebuilt].initial_state = InitialState::Existing;
+            self.restart_all(&self.members(rebuilt));
+        }
+        self.boot_retired_nodes(cluster)
+    }
+
+    fn lose_power(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.record_event(cluster, "power-loss");
+        for node in self.members(cluster) {
+            self.world.lose_power(node.host);
+        }
+        self.wait(500)?;
+        self.restart_all(&self.members(cluster));
+        Ok(())
+    }
+
+    /// Randomly schedules a member's crash within a second, and a link cut of up to three seconds.
+    fn schedule_random_faults(&mut self, cluster: usize) {
+        if self.random.bool() {
+            let at = self.world.now() + Micros(self.random.u64(..1_000_000));
+            self.pending_crash = Some((at, self.any_member(cluster)));
+        }
+        let route = (self.any_member(cluster).host, self.any_member(cluster).host);
+        if self.random.bool() && route.0 != route.1 {
+            self.world.env.network.cut_route(route);
+            let after = Micros(self.random.u64(..3_000_000));
+            self.world.env.schedule_in(after, Event::EndFault(FaultEnd::RestoreLinks(vec![route])));
+        }
+    }
+
+    fn kill_all(&mut self, nodes: &[NodeInstance]) {
+        for &node in nodes {
+            self.kill(node);
+        }
+    }
+
+    fn restart_all(&mut self, nodes: &[NodeInstance]) {
+        for &node in nodes {
+            self.restart(node);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The phases after the faults: liveness, convergence, and the check of the history.
+
+use sunstar_base::{Micros, Slot};
+use sunstar_client::Options;
+use sunstar_history::{self as history, Operation};
+use sunstar_reactor::Reactor;
+
+use super::{ELECTION_TIMEOUTS_MAX, NEVER, Run};
+use crate::run_report::Failure;
+use crate::workload::{find_torn_batch, key_in_slots};
+
+/// How long clients keep running after the faults have stopped.
+const FAULT_FREE_TIME: Micros = Micros::from_secs(2);
+
+/// The number of election timeouts within which all replicas must converge once commands stop.
+const CONVERGENCE_ELECTION_TIMEOUTS: u64 = 60;
+
+/// The additional time for slots to reach their owners, regardless of the number of epochs.
+const MIGRATION_TIMEOUT: Micros = Micros::from_secs(120);
+/// How many times the convergence deadline may pass while slots are still moving.
+const CONVERGENCE_ATTEMPTS: u32 = 5;
+
+impl Run<'_, '_> {
+    /// Checks that each group accepts a write soon after the last fault.
+    pub(super) fn check_liveness(&mut self) -> Result<(), Failure> {
+        let bound = self.election_timeouts(ELECTION_TIMEOUTS_MAX);
+        let map = self.world.map().clone();
+        let options = Options {
+            operation_timeout: Micros(2 * bound.0),
+            request_timeout: self.plan.spec.election_timeout,
+            connect_timeout: self.plan.spec.election_timeout,
+            ..self.plan.client_options
+        };
+        let now = self.world.now();
+        let mut probes = Vec::new();
+        for group in map.groups.iter().map(|group| group.id) {
+            let (owned, served) = (map.owned_slots(group), self.world.served_slots(group));
+            // Also write to a slot that has not reached this owner yet, since clients must find its current holder.
+            let elsewhere = owned.iter().filter(|&slot| !served.contains(slot)).collect();
+            for key in
+                [&owned, &elsewhere].into_iter().filter_map(|slots| key_in_slots(slots, "probe"))
+            {
+                let number = self.add_client(options, NEVER);
+                probes.push(number);
+                let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
+                self.client(number).submit(key, operation, now);
+                self.poll_client(number)?;
+            }
+        }
+        let waiting = |run: &Self| {
+            probes.iter().any(|number| run.clients[number].pending_commands().len() > 0)
+        };
+        self.run_while(now + bound, waiting)?;
+        // If its gateway died, a whole-keyspace transaction keeps all slots locked until its lease expires.
+        self.run_while(now + bound + self.longest_range_lease(), waiting)?;
+        for number in probes {
+            if let Some(late) = self.clients[&number].pending_commands().next() {
+                let detail = format!("{late:?}\n{}", self.world.describe_replicas());
+                return Err(
+                    self.failure("a group takes no write long after the last fault", detail)
+                );
+            }
+            self.end_client(number);
+        }
+        let load_end = self.world.now() + FAULT_FREE_TIME;
+        self.run_until(load_end)
+    }
+
+    /// Returns the longest lease of any lock on a range of slots, or zero if there is none.
+    fn longest_range_lease(&self) -> Micros {
+        let seen = self.world.reactors().flat_map(Reactor::open_txns);
+        // Only transactions that lock slot ranges have a start time of 0.
+        let runs = seen.filter(|(left, _)| left.held.is_some() && left.transaction.since == 0);
+        let longest = runs.map(|(left, _)| left.transaction.lease_ms).max();
+        Micros::from_millis(longest.unwrap_or(0).into())
+    }
+
+    /// Stops the load, and waits until every command has an outcome.
+    pub(super) fn drain_clients(&mut self) -> Result<(), Failure> {
+        self.is_load_on = false;
+        let until = self.world.now() + self.command_time_max();
+        let waiting =
+            |run: &Self| run.clients.values().any(|client| client.pending_commands().len() > 0);
+        self.run_while(until, waiting)?;
+        let numbers: Vec<u64> = self.clients.keys().copied().collect();
+        for number in numbers {
+            self.end_client(number);
+        }
+        self.collection_clients.unblock_pops();
+        self.drain_retrying_clients()?;
+        self.drain_redis()
+    }
+
+    /// Waits until all replicas have the same state.
+    pub(super) fn await_convergence(&mut self) -> Result<(), Failure> {
+        let (timeout, mut moved) = (self.election_timeouts(CONVERGENCE_ELECTION_TIMEOUTS), 0);
+        // Extend the deadline as long as slots are still reaching their owners.
+        for _ in 0..CONVERGENCE_ATTEMPTS {
+            let until = self.world.now() + timeout + MIGRATION_TIMEOUT;
+            self.run_while(until, |run| !run.world.is_steady())?;
+            if self.world.is_steady() {
+                return Ok(());
+            }
+            if std::mem::replace(&mut moved, self.world.slots_moved()) == self.world.slots_moved() {
+                break;
+            }
+        }
+        let detail = self.world.describe_replicas();
+        Err(self.failure("replicas do not come to hold the same", detail))
+    }
+
+    /// Checks every replica's contents against its incremental hash. Rolling back a request restores the hash, so any
+    /// leftover of an incomplete rollback is detected here.
+    pub(super) fn check_hashes(&self) -> Result<(), Failure> {
+        for reactor in self.world.reactors() {
+            for status in reactor.status(true).groups {
+                let kept = reactor.replicas().find(|replica| replica.group == status.group);
+                let kept = kept.map(|replica| format!("{:016x}", replica.state_hash));
+                if status.state_hash.is_some() && status.state_hash != kept {
+                    let detail = format!("{kept:?}: {status:?}");
+                    return Err(self.failure("a state differs from its hash", detail));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads every key once more, and checks the whole history.
+    pub(super) fn check_history(&mut self) -> Result<(), Failure> {
+        let keys = self.plan.workload.keys().chain(self.plan.redis_workload.keys());
+        let reachable = keys.filter(|key| !self.world.is_slot_unreachable(Slot::of_key(key)));
+        let keys: Vec<Vec<u8>> = reachable.map(<[u8]>::to_vec).collect();
+        let options =
+            Options { operation_timeout: Micros::from_secs(60), ..self.plan.client_options };
+        let reader = self.add_client(options, NEVER);
+        let now = self.world.now();
+        for key in keys {
+            self.client(reader).submit(key, Operation::Get, now);
+        }
+        self.poll_client(reader)?;
+        let until = now + options.operation_timeout;
+        self.run_while(until, |run| run.clients[&reader].pending_commands().len() > 0)?;
+        let unanswered =
+            self.records.iter().find(|record| record.client == reader && record.answer().is_none());
+        if let Some(record) = unanswered {
+            let detail = record.to_string();
+            return Err(self.failure("a key cannot be read in the end", detail));
+        }
+        self.end_client(reader);
+        let read = self.records.iter().filter(|record| record.client == reader);
+        let held = read.filter_map(|record| {
+            Some((record.key.as_slice(), record.answer()?.value.clone().unwrap_or_default()))
+        });
+        if let Some((token, missing)) = find_torn_batch(&self.records, &held.collect()) {
+            let missing: Vec<_> =
+                missing.iter().map(|key| key.escape_ascii().to_string()).collect();
+            let detail = format!("{} is not in {}", token.escape_ascii(), missing.join(", "));
+            return Err(self.failure("an atomic batch happened in part", detail));
+        }
+        if let Some(detail) = std::mem::take(&mut self.observations.pipelines).find_cycle() {
+            return Err(self.failure("pipelined commands ran out of order", detail));
+        }
+        let findings = history::check(&self.records);
+        let contradicted = findings.iter().find(|finding| !finding.contradictions.is_empty());
+        let failed_check =
+            contradicted.or_else(|| findings.iter().find(|finding| !finding.is_clean()));
+        let Some(finding) = failed_check else { return Ok(()) };
+        let what = match contradicted {
+            Some(_) => format!("the history cannot be: {}", finding.name),
+            None => format!("undecided whether the history can be: {}", finding.name),
+        };
+        Err(self.failure(&what, finding.to_string()))
+    }
+}

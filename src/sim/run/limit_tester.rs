@@ -1,0 +1,221 @@
+//! The part of a run that sends the limit tests (trials), and checks their effects at the end.
+
+use sunstar_base::call::call_of;
+use sunstar_base::collections::ColdSort;
+use sunstar_base::{ClusterVersion, ConnectionId, Micros, Slot};
+use sunstar_client::{Options, Reply};
+
+use super::{NEVER, ROUND_INTERVAL, Run};
+use crate::client::Client;
+use crate::limit_trials::{LimitTrials, Payload, TrialOutcome};
+use crate::redis::HalfCloseClients;
+use crate::run_report::Failure;
+
+/// The hash tags of the limit tests' keys. Other clients use the same slots.
+pub(super) const HASH_TAGS: [&str; 2] = ["tag0", "other"];
+
+/// The approximate number of limit test batches per run, and the maximum number of new tests in a batch.
+const BATCHES_PER_RUN: u64 = 10;
+const TRIALS_PER_BATCH_MAX: usize = 4;
+
+/// The placeholder test number of the request that opens the `ONCE` session.
+const OPEN_SESSION_ID: usize = usize::MAX;
+
+/// The time limit for a request to a cluster without faults.
+pub(super) const REPLY_TIMEOUT: Micros = Micros::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct LimitTester {
+    trials: LimitTrials,
+    /// The Redis connections, one for each batch of tests.
+    pub(super) redis_clients: HalfCloseClients,
+    /// The open Redis connections, each with the numbers of its tests.
+    open_batches: Vec<(ConnectionId, Vec<usize>)>,
+    /// The exactly-once (`ONCE`) tests that the next batch retries.
+    retries: Vec<usize>,
+    /// Whether all groups have reached a cluster version that rolls back a request which exceeds a limit.
+    pub(super) is_upgraded: bool,
+    pub(super) has_stopped: bool,
+    random: fastrand::Rng,
+}
+
+impl LimitTester {
+    pub(super) fn new(number: u64, random: fastrand::Rng) -> Self {
+        Self {
+            trials: LimitTrials::default(),
+            redis_clients: HalfCloseClients::new(number, sunstar_base::NodeId::default()),
+            open_batches: Vec::new(),
+            retries: Vec::new(),
+            is_upgraded: false,
+            has_stopped: false,
+            random,
+        }
+    }
+}
+
+impl Run<'_, '_> {
+    /// Checks the Redis replies to limit tests, and occasionally sends a new batch.
+    pub(super) fn drive_trials(&mut self) -> Result<(), Failure> {
+        self.collect_redis_trials()?;
+        let tester = &mut self.tester;
+        let rounds = self.plan.fault_time.0 / ROUND_INTERVAL.0;
+        if !self.is_load_on || tester.has_stopped || tester.random.u64(..rounds) >= BATCHES_PER_RUN
+        {
+            return Ok(());
+        }
+        self.tester.is_upgraded = self.tester.is_upgraded || self.all_groups_roll_back();
+        if !self.tester.is_upgraded {
+            return Ok(());
+        }
+        let LimitTester { trials, retries, random, .. } = &mut self.tester;
+        let (is_redis, tag) =
+            (self.plan.gateway_config.is_some() && random.bool(), HASH_TAGS[random.usize(..2)]);
+        let mut batch = std::mem::take(retries);
+        batch.retain(|&number| !is_redis || trials.get(number).redis_commands().len() == 1);
+        for _ in 0..random.usize(1..=TRIALS_PER_BATCH_MAX) {
+            let number =
+                trials.add(tag, Payload::random(&self.plan.spec, random), is_redis, random);
+            batch.push(number);
+            retries.extend(trials.get(number).is_retryable().then_some(number));
+        }
+        if is_redis {
+            self.send_redis_trials(batch, Slot::of_key(tag.as_bytes()));
+            return Ok(());
+        }
+        self.send_native_trials(&batch)
+    }
+
+    /// Checks the outcomes of the limit tests that an active native client has sent.
+    pub(super) fn collect_native_trials(&mut self, client: u64) -> Result<(), Failure> {
+        let client = self.clients.get_mut(&client).filter(|client| client.is_active());
+        for (number, outcome) in client.map(Client::take_trial_outcomes).unwrap_or_default() {
+            match (number, outcome) {
+                (OPEN_SESSION_ID, TrialOutcome::Reply(Reply::Bulk(token))) => {
+                    let token = token.escape_ascii().to_string();
+                    self.tester.trials.session_token.get_or_insert(token);
+                }
+                (OPEN_SESSION_ID, _) => {}
+                (_, outcome) => self.record_trial_outcome(number, &outcome)?,
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_pending_trials(&self) -> bool {
+        !self.tester.open_batches.is_empty()
+            || self.clients.values().any(Client::has_pending_trials)
+    }
+
+    /// Reads and checks the keys that the limit tests have written.
+    pub(super) fn audit_trials(&mut self) -> Result<(), Failure> {
+        let keys = self.tester.trials.keys_to_check();
+        let reads: Vec<_> = keys.map(|key| (key.to_owned(), call_of(["STRLEN", key]))).collect();
+        let length = |outcome: &TrialOutcome| match outcome {
+            TrialOutcome::Reply(Reply::Integer(length)) => usize::try_from(*length).ok(),
+            _ => None,
+        };
+        let outcome = self.run_requests(&reads, true)?;
+        let Some(lengths) = outcome.iter().map(length).collect::<Option<Vec<_>>>() else {
+            return Err(self.failure("a key cannot be read in the end", format!("{outcome:?}")));
+        };
+        self.tester.trials.check(&lengths).map_err(|(what, detail)| self.failure(what, detail))
+    }
+
+    /// Sends all `calls` (key and command) at once from a new client, and returns their outcomes.
+    pub(super) fn run_requests(
+        &mut self,
+        calls: &[(String, Vec<u8>)],
+        reads: bool,
+    ) -> Result<Vec<TrialOutcome>, Failure> {
+        let timeout = self.plan.spec.election_timeout;
+        let options = Options {
+            operation_timeout: REPLY_TIMEOUT,
+            request_timeout: timeout,
+            connect_timeout: timeout,
+            ..Options::default()
+        };
+        let (client, now) = (self.add_client(options, NEVER), self.world.now());
+        // Disable chunking: chunks need memory, so a chunked `DEL` could be rejected.
+        self.client(client).use_default_chunks();
+        for (number, (key, call)) in calls.iter().enumerate() {
+            self.client(client).submit_limit_test(number, key, call, reads, now);
+        }
+        self.poll_client(client)?;
+        self.run_while(NEVER, |run| run.clients[&client].has_pending_trials())?;
+        let mut outcomes = self.client(client).take_trial_outcomes();
+        outcomes.cold_sort_by_key(|(number, _)| *number);
+        self.end_client(client);
+        Ok(outcomes.into_iter().map(|(_, outcomes)| outcomes).collect())
+    }
+
+    /// Whether every group has a replica at a cluster version that rolls back requests which exceed a limit.
+    pub(super) fn all_groups_roll_back(&self) -> bool {
+        let replicas: Vec<_> =
+            self.world.reactors().flat_map(|it| it.status(false).groups).collect();
+        self.world.map().groups.iter().all(|group| {
+            let mut own = replicas.iter().filter(|replica| replica.group == group.id);
+            own.any(|replica| ClusterVersion(replica.version).rules().undoes_calls())
+        })
+    }
+
+    fn send_native_trials(&mut self, batch: &[usize]) -> Result<(), Failure> {
+        let LimitTester { trials, random, .. } = &mut self.tester;
+        let takes =
+            |(_, client): &(&u64, &mut Client)| client.is_active() && !client.is_shutting_down();
+        let clients: Vec<_> = self.clients.iter_mut().filter(takes).collect();
+        let Some((&number, client)) = random.choice(clients) else { return Ok(()) };
+        let now = self.world.now();
+        if trials.session_token.is_none() {
+            client.submit_limit_test(
+                OPEN_SESSION_ID,
+                HASH_TAGS[0],
+                &call_of(["SESSION", "OPEN"]),
+                false,
+                now,
+            );
+        }
+        for &number in batch {
+            let trial = trials.begin_attempt(number);
+            client.submit_limit_test(number, &trial.key, &trial.native_request(), false, now);
+        }
+        self.poll_client(number)
+    }
+
+    /// Sends limit tests over RESP, usually to the slot's leader so that they also run without `--resp-forward`.
+    fn send_redis_trials(&mut self, batch: Vec<usize>, slot: Slot) {
+        let LimitTester { trials, redis_clients, open_batches, random, .. } = &mut self.tester;
+        let leader = self.world.invariants.leader_of(self.world.map().group_of(slot));
+        let node = leader.filter(|_| random.u8(..4) > 0).or(random.choice(self.world.members()));
+        redis_clients.set_node(node.expect("a cluster has members"));
+        let lines: Vec<_> =
+            batch.iter().flat_map(|&it| trials.begin_attempt(it).redis_commands()).collect();
+        open_batches.push((redis_clients.start(&lines, true, &mut self.world), batch));
+    }
+
+    fn collect_redis_trials(&mut self) -> Result<(), Failure> {
+        let LimitTester { trials, redis_clients, open_batches, .. } = &mut self.tester;
+        let mut outcomes = Vec::new();
+        open_batches.retain(|(connection, batch)| {
+            let Some(replies) = redis_clients.replies(*connection) else { return true };
+            let mut replies = replies.iter();
+            for &number in batch {
+                let reply = replies.nth(trials.get(number).redis_commands().len() - 1);
+                outcomes.push((
+                    number,
+                    reply.cloned().map_or(TrialOutcome::Unknown, TrialOutcome::Reply),
+                ));
+            }
+            false
+        });
+        outcomes
+            .iter()
+            .try_for_each(|(number, outcome)| self.record_trial_outcome(*number, outcome))
+    }
+
+    fn record_trial_outcome(&mut self, number: usize, told: &TrialOutcome) -> Result<(), Failure> {
+        let checked = self.tester.trials.record_outcome(number, told, &self.plan.spec);
+        let event = checked.map_err(|(what, detail)| self.failure(what, detail))?;
+        self.observations.count(event);
+        Ok(())
+    }
+}

@@ -1,0 +1,199 @@
+//! Disks that are lost or unmounted in a cluster with automatic repair.
+//!
+//! ```text
+//!   sound ──▶ blank disk ──the shard master's tasks──▶ groups drop the old one ──▶ readmitted ──▶ votes
+//!                 ╰────────── at any step: another blank disk, or the old volume again ──────────╯
+//! ```
+//!
+//! Members change all the time here, so the map does not show which disks may be lost. Instead only one node is damaged
+//! at a time, and only while every group has its voters.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::collections::VecMap;
+use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId, Time};
+use sunstar_placement::GroupInfo;
+use sunstar_reactor::{GroupMembers, GroupOperation};
+
+use super::fault_mix::DATA_LOSS_FAULTS;
+use super::faults::Fault;
+use super::node::UnmountedDisk;
+use super::peers::stored_incarnations;
+use super::process::Process;
+use super::world::World;
+
+/// The mean interval between attempts to lose a disk. Most attempts are skipped as unsafe.
+const DISK_LOSS_INTERVAL: Micros = Micros::from_millis(700);
+
+/// The odds that a node under repair also loses its replacement disk.
+const SECOND_LOSS_ONE_IN: u32 = 4;
+
+/// The per-second odds (1 in N) of a remount: while a group has removed a disk that peers still accept, and otherwise.
+const REMOUNT_ONE_IN: (u32, u32) = (2, 8);
+
+/// Operators' membership changes, which may leave a group with too few voters to survive a disk loss.
+const MANUAL_MEMBER_CHANGES: [Fault; 4] =
+    [Fault::Reconfigure, Fault::Join, Fault::AddNode, Fault::Drain];
+
+/// The volume that is not mounted, if any.
+#[derive(Debug, Default)]
+pub(super) struct VolumeLoss {
+    unmounted: Option<(NodeId, Incarnation, UnmountedDisk)>,
+}
+
+impl World {
+    /// Enables disk losses that no operator repairs, unless the run changes members manually. Call before faults start.
+    pub(super) fn enable_unattended_disk_loss(&mut self, without: &BTreeSet<String>) {
+        self.repairs.volumes = Some(VolumeLoss::default());
+        for &fault in DATA_LOSS_FAULTS {
+            self.fault_mix.disable(fault);
+        }
+        if MANUAL_MEMBER_CHANGES
+            .iter()
+            .all(|&it| !self.fault_mix.is_enabled(it) || without.contains(it.name()))
+        {
+            self.fault_mix.enable(Fault::DiskLost, DISK_LOSS_INTERVAL);
+        }
+    }
+
+    /// Gives a node a blank disk if the cluster can tolerate that. Its original disk may be remounted later.
+    pub(super) fn detach_volume(&mut self, id: NodeId) {
+        let is_damaged = self.repairs.tracker.damage_of(id).is_some();
+        let is_allowed = if is_damaged {
+            self.repairs.random.u32(..SECOND_LOSS_ONE_IN) == 0
+        } else {
+            self.survives_loss()
+        };
+        let Some(incarnation) = self.incarnation_of(id).filter(|_| is_allowed) else { return };
+        self.lose_power(id);
+        self.fault_counts.increment(Fault::DiskLost);
+        self.env.trace.log(self.env.now, || format!("{id} loses its disk {incarnation}"));
+        if !is_damaged && self.repairs.random.u32(..4) > 0 {
+            let unmounted = Some((id, incarnation, self.node_mut(id).unmount()));
+            self.repairs.volumes = Some(VolumeLoss { unmounted });
+        }
+        self.lose_disk(id);
+    }
+
+    /// Randomly remounts the detached volume, and returns the repair stage at that moment. Called once per second.
+    pub(super) fn maybe_remount(&mut self) -> Option<&'static str> {
+        let (id, incarnation, volume) = self.repairs.volumes.as_mut()?.unmounted.take()?;
+        if !self.fault_mix.is_active {
+            return None;
+        }
+        let names_another =
+            |it: &GroupMembers| it.incarnations.get(&id).is_some_and(|&it| it != incarnation);
+        let is_out = self.leader_views().values().any(names_another);
+        let is_accepted = self.is_disk_accepted(id, incarnation);
+        let odds = if is_out && is_accepted { REMOUNT_ONE_IN.0 } else { REMOUNT_ONE_IN.1 };
+        if self.repairs.random.u32(..odds) > 0 {
+            self.repairs.volumes = Some(VolumeLoss { unmounted: Some((id, incarnation, volume)) });
+            return None;
+        }
+        self.lose_power(id);
+        self.env.trace.log(self.env.now, || format!("{id} has its disk {incarnation} again"));
+        self.node_mut(id).remount(volume);
+        self.repairs.replacements.clear();
+        Some(match (is_accepted, is_out) {
+            (true, false) => "volume returned in time",
+            (true, true) => "volume returned after a group put it out",
+            (false, _) => "volume returned after another was let in",
+        })
+    }
+
+    /// Runs one round of automatic readmission at node `by`, as in `io::admin::replacement`. The groups' responses are
+    /// used in the next round, so they may be stale. Returns whether `node` was readmitted.
+    pub(super) fn readmit(&mut self, by: NodeId, node: NodeId) -> bool {
+        let host = &self.nodes[&by];
+        let Some(process) = &host.process else { return false };
+        let Some(incarnation) = rejected_disk(process, host.time(&self.env), node) else {
+            return false;
+        };
+        let peering = process.peering();
+        if peering.nodes().get(&node).is_none_or(|peer| peer.up) {
+            return false;
+        }
+        let groups: Vec<GroupId> = peering.map().all_groups().map(|info| info.id).collect();
+        if groups.iter().all(|&group| self.repairs.replacements.accepts(group, node, incarnation)) {
+            let Self { nodes, env, .. } = self;
+            return nodes.get_mut(&by).is_some_and(|by| by.readmit_peer(env, node, incarnation));
+        }
+        for group in groups {
+            self.send_group_request(group, GroupOperation::Replace { node, incarnation });
+            self.send_group_request(group, GroupOperation::Members {});
+        }
+        false
+    }
+
+    /// Whether no volume awaits a remount, all peers accept the node's disk, and every group has its voters again.
+    pub(super) fn has_node_recovered(&self, id: NodeId) -> bool {
+        self.repairs.volumes.as_ref().is_some_and(|it| it.unmounted.is_none())
+            && self.incarnation_of(id).is_some_and(|it| self.is_disk_accepted(id, it))
+            && self.group_with_wrong_voters().is_none()
+    }
+
+    /// Returns a group whose committed configuration, according to its leader, lacks the map's voters or their current
+    /// disks.
+    pub(super) fn group_with_wrong_voters(&self) -> Option<GroupId> {
+        let led = self.leader_views();
+        let is_as_placed = |info: &GroupInfo| {
+            let Some(members) = led.get(&info.id) else { return false };
+            let counts = |&node: &NodeId| match members.incarnations.get(&node) {
+                Some(&named) => self.is_disk_accepted(node, named),
+                None => self.nodes.values().all(|it| stored_incarnations(&it.disk).is_first(node)),
+            };
+            let changes = !members.outgoing.is_empty() || !members.voters_next.is_empty();
+            members.committed
+                && !changes
+                && members.voters == info.members
+                && members.voters.iter().all(counts)
+        };
+        self.env.map.all_groups().find(|info| !is_as_placed(info)).map(|info| info.id)
+    }
+
+    /// Whether the cluster could automatically repair the loss of any one disk.
+    fn survives_loss(&self) -> bool {
+        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
+        let mut versions =
+            processes.flat_map(Process::cores).map(|core| core.reactor.cluster_version());
+        // A node that has never seen a peer would mistake the peer's blank disk for its original one.
+        let knows_all = |id: &NodeId| {
+            let known = stored_incarnations(&self.nodes[id].disk);
+            self.members().into_iter().all(|other| other == *id || known.known(other).is_some())
+        };
+        self.repairs.no_disk_is_lost()
+            && versions.all(|version| version == ClusterVersion::NEWEST)
+            && self.group_with_wrong_voters().is_none()
+            && self.members().iter().all(knows_all)
+            && self
+                .members()
+                .iter()
+                .all(|id| self.nodes[id].would_restart_intact(&self.env, &self.spec))
+    }
+
+    /// Whether no other node has stored a different incarnation for node `id`.
+    fn is_disk_accepted(&self, id: NodeId, incarnation: Incarnation) -> bool {
+        let others = self.members().into_iter().filter(|&other| other != id);
+        let mut known =
+            others.filter_map(|other| stored_incarnations(&self.nodes[&other].disk).known(id));
+        known.all(|it| it.incarnation == incarnation)
+    }
+
+    fn incarnation_of(&self, id: NodeId) -> Option<Incarnation> {
+        self.nodes[&id].process.as_ref().map(|process| process.incarnation)
+    }
+
+    /// Returns each group's state as seen by its leader with the highest term.
+    fn leader_views(&self) -> VecMap<GroupId, GroupMembers> {
+        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
+        let led = processes.flat_map(Process::cores).flat_map(|core| core.reactor.groups_led());
+        let is_latest = |it: &GroupMembers| self.invariants.leader_of(it.group) == Some(it.leader);
+        led.filter(is_latest).map(|members| (members.group, members)).collect()
+    }
+}
+
+/// Returns the incarnation of `node` that `process` rejects, if there is exactly one.
+pub(super) fn rejected_disk(process: &Process, now: Time, node: NodeId) -> Option<Incarnation> {
+    let mut refused = process.peering().incarnations().refused(now).filter(|it| it.0 == node);
+    refused.next().filter(|_| refused.next().is_none()).map(|it| it.1)
+}

@@ -1,0 +1,88 @@
+//! Which entries the groups protect from trimming with `ACKED`, as far as that is known.
+//!
+//! A group protects what it has yet to read or acknowledge. Each trim would walk those entries again, and they may be
+//! all. So a stream remembers a *frontier*, and lists the IDs below it that a group has stopped protecting since.
+//!
+//! **Invariant:** each entry below the frontier, present or future, is protected by a group or is listed as a *trim
+//! candidate*. An ID that a group lists as acknowledged counts as pending for this. A stream without a frontier has it
+//! at zero.
+
+use sunstar_rdb::StreamId;
+
+use super::records::{GROUP_DIRECTORY, TRIM_CANDIDATES, TRIM_FRONTIER};
+use super::rows::RowTable;
+use crate::collection::value::Collection;
+
+const CANDIDATE_TABLE: RowTable<2, 2> = RowTable::without_summary(TRIM_CANDIDATES);
+
+/// The base limit on blocks of `XTRIM ACKED` candidates; every two other records allow one more block. With more
+/// candidates than that, a full scan of the stream costs little extra.
+const CANDIDATE_BLOCKS_BASE: usize = 4;
+
+impl Collection<'_> {
+    /// Returns the ID below which `XTRIM ACKED` can remove only the [candidates](Self::trim_candidates), once all
+    /// groups have [flushed](super::Group::flush_acks) their acknowledgements.
+    pub fn trim_frontier(&self) -> StreamId {
+        TRIM_FRONTIER.get_unmetered(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
+    }
+
+    /// Returns, in order, the IDs below the trim frontier that have stopped being pending in some group.
+    pub fn trim_candidates(&self) -> impl Iterator<Item = StreamId> {
+        let frontier = self.trim_frontier();
+        let ids = CANDIDATE_TABLE
+            .rows_from(self, [0; 2])
+            .map(|[ms, sequence]| StreamId::new(ms, sequence));
+        ids.take_while(move |&id| id < frontier)
+    }
+
+    /// Lets later `XTRIM ACKED` calls skip `ids` and the entries up to `end`, which are still needed or removed.
+    pub fn mark_untrimmable(&mut self, ids: &[StreamId], end: StreamId) {
+        self.set_trim_candidates(ids, false);
+        if end > self.trim_frontier() {
+            TRIM_FRONTIER.put(self, &[], &end.to_bytes());
+        }
+    }
+
+    /// Lowers the trim frontier to `id`, because later entries may become trimmable without having been pending.
+    pub fn lower_trim_frontier(&mut self, id: StreamId) {
+        if id >= self.trim_frontier() {
+            return;
+        }
+        if id > StreamId::ZERO {
+            return TRIM_FRONTIER.put(self, &[], &id.to_bytes());
+        }
+        TRIM_FRONTIER.remove(self, &[]);
+        self.remove_range(TRIM_CANDIDATES.rank_range(self));
+    }
+
+    /// Records that a consumer group skipped the entries after `last` without making them pending.
+    pub fn mark_entries_skipped(&mut self, last: StreamId) {
+        self.lower_trim_frontier(last.next().unwrap_or(StreamId::MAX));
+    }
+
+    /// Records `ids` as candidates for trimming, because they are no longer pending in some group.
+    pub(super) fn add_trim_candidates(&mut self, mut ids: Vec<StreamId>) {
+        let frontier = self.trim_frontier();
+        ids.retain(|&id| id < frontier);
+        if ids.is_empty() {
+            return;
+        }
+        ids.sort_unstable();
+        self.set_trim_candidates(&ids, true);
+        let blocks = TRIM_CANDIDATES.rank_range(self).len();
+        let other_records = self.len() - GROUP_DIRECTORY.rank(self, &[]) - blocks;
+        // Drop an oversized candidate list, so that streams that never use `XTRIM ACKED` stop maintaining it.
+        if blocks > CANDIDATE_BLOCKS_BASE + other_records / 2 {
+            self.lower_trim_frontier(StreamId::ZERO);
+        }
+    }
+
+    fn set_trim_candidates(&mut self, ids: &[StreamId], is_candidate: bool) {
+        let mut cursor = CANDIDATE_TABLE.cursor();
+        for id in ids {
+            cursor.seek(self, id.parts());
+            cursor.set(self, is_candidate.then_some(id.parts()));
+        }
+        cursor.close(self);
+    }
+}

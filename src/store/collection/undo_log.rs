@@ -1,0 +1,170 @@
+//! The undo log for in-place changes to a large collection.
+//!
+//! A clone would also work, but each write would then copy a path of nodes. The log holds only removed items, so a
+//! transaction can empty a collection when memory is full.
+//!
+//! A short command can overwrite one long item many times, as when `HEXPIRE` repeats a field. Undoing needs only the
+//! oldest value, so a call with a large log tracks which items it has saved and does not copy them again.
+
+use sunstar_base::Rules;
+use sunstar_base::collections::Set;
+use sunstar_meter as meter;
+
+use crate::allocation::MemoryCost;
+use crate::tree::{Item, ShortBytes};
+
+/// The approximate memory overhead of one undo step, excluding the item's bytes.
+const UNDO_STEP_BYTES: u64 = 64;
+
+/// The approximate size of the tree nodes copied by a bulk removal and the writes after it.
+const COPIED_PATHS_BYTES: u64 = 16 << 10;
+
+/// The journal size from which repeated overwrites are deduplicated, so that ordinary writes skip the lookup.
+const DEDUP_THRESHOLD_BYTES: u64 = 1 << 20;
+
+/// Items up to this many bytes are always copied, because tracking them for deduplication would take as much memory.
+const SMALL_ITEM_BYTES: usize = 128;
+
+/// The maximum step capacity that an undo log keeps for reuse.
+const REUSED_CAPACITY_MAX: usize = 16;
+
+/// The undo steps of one command on a collection of type `C`.
+pub(crate) struct UndoLog<C> {
+    /// The first undo step, stored inline because most commands have only one.
+    first_step: Option<UndoStep<C>>,
+    more_steps: Vec<UndoStep<C>>,
+    /// The undo log's deterministic memory estimate. Commands are rejected based on it, so under older cluster versions
+    /// it still includes the copies that deduplication avoids.
+    bytes: u64,
+    /// The memory estimate of the call's journal when this log was started.
+    journal_bytes: u64,
+    saved_items: SavedItems,
+    rules: Rules,
+}
+
+/// The keys of the items whose old values an undo log of the current call has already saved.
+#[derive(Default)]
+pub(crate) struct SavedItems(Set<(u64, Box<[u8]>)>);
+
+/// A saved item's bytes, stored inline if they fit in a step of [`UNDO_STEP_BYTES`].
+type SavedBytes = ShortBytes<46, Box<[u8]>>;
+
+pub(super) enum UndoStep<C> {
+    /// An item with a new key was added.
+    Added { sort_key: u64, name: SavedBytes },
+    /// This item was removed or replaced. Its name is the first `name_size` bytes.
+    Removed { sort_key: u64, name_size: usize, bytes: SavedBytes },
+    /// An item in [`SavedItems`] was overwritten again, by one of the same size.
+    OverwrittenAgain { size: usize },
+    /// The collection was rebuilt from a subset of its items. Holds the old collection.
+    Rebuilt(Box<C>),
+}
+
+impl SavedItems {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl<C> UndoLog<C> {
+    /// Creates an empty log for a call whose journal has `journal_bytes` bytes and has saved the items in `saved_items`.
+    /// Reuses `spare`, which must be [cleared](Self::clear).
+    pub(crate) fn new(
+        journal_bytes: u64,
+        saved_items: SavedItems,
+        rules: Rules,
+        spare: Option<Box<Self>>,
+    ) -> Box<Self> {
+        let Some(mut log) = spare else {
+            return Box::new(Self {
+                first_step: None,
+                more_steps: Vec::new(),
+                bytes: 0,
+                journal_bytes,
+                saved_items,
+                rules,
+            });
+        };
+        assert!(log.first_step.is_none(), "a spare trail has steps");
+        (log.bytes, log.journal_bytes, log.saved_items, log.rules) =
+            (0, journal_bytes, saved_items, rules);
+        log
+    }
+
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Takes the set of saved items, which the call's next log for this collection need not copy again.
+    pub(crate) fn take_saved_items(&mut self) -> SavedItems {
+        std::mem::take(&mut self.saved_items)
+    }
+
+    pub(super) fn record_insert(&mut self, item: Item<'_>) {
+        self.bytes += UNDO_STEP_BYTES + item.name.len() as u64;
+        self.push(UndoStep::Added { sort_key: item.order, name: SavedBytes::from_name(item) });
+    }
+
+    pub(super) fn record_removal(&mut self, item: Item<'_>) {
+        let Item { order, name, .. } = item;
+        self.bytes += UNDO_STEP_BYTES + item.size() as u64;
+        let bytes = SavedBytes::from_item(item);
+        self.push(UndoStep::Removed { sort_key: order, name_size: name.len(), bytes });
+    }
+
+    pub(super) fn record_overwrite(&mut self, old: Item<'_>, new: Item<'_>) {
+        let size = old.size();
+        let is_searched = self.journal_bytes + self.bytes >= DEDUP_THRESHOLD_BYTES
+            && size > SMALL_ITEM_BYTES
+            && size == new.size();
+        if !is_searched
+            || self
+                .saved_items
+                .0
+                .insert((old.order, Item { value: &[], ..old }.concat_name_value().into()))
+        {
+            return self.record_removal(old);
+        }
+        let saved = if self.rules.bounds_repeated_arguments() { 0 } else { size as u64 };
+        self.bytes += UNDO_STEP_BYTES + saved;
+        self.push(UndoStep::OverwrittenAgain { size });
+    }
+
+    /// Records that the collection was rebuilt. The cost of the copied items is discounted by a seventh of the removed
+    /// bytes, so that trimming works when memory is full.
+    pub(super) fn record_rebuild(&mut self, old: C, old_cost: MemoryCost, new_cost: MemoryCost) {
+        let (old_cost, new_cost) = (old_cost.under(self.rules), new_cost.under(self.rules));
+        let removed = old_cost.saturating_sub(new_cost);
+        self.bytes += UNDO_STEP_BYTES + removed + new_cost.saturating_sub(removed / 7);
+        self.push(UndoStep::Rebuilt(Box::new(old)));
+    }
+
+    /// Records a bulk removal. The remaining items are shared with `old`, except for a few tree paths.
+    pub(super) fn record_bulk_removal(&mut self, old: C, [old_cost, new_cost]: [MemoryCost; 2]) {
+        self.bytes += COPIED_PATHS_BYTES
+            + old_cost.under(self.rules).saturating_sub(new_cost.under(self.rules));
+        self.push(UndoStep::Rebuilt(Box::new(old)));
+    }
+
+    /// Returns the undo steps, newest first.
+    pub(super) fn into_steps(self) -> impl Iterator<Item = UndoStep<C>> {
+        self.first_step.into_iter().chain(self.more_steps).rev()
+    }
+
+    /// Frees the steps, yielding periodically, and keeps a small capacity for reuse.
+    pub(crate) fn clear(&mut self) {
+        self.first_step = None;
+        meter::tick(8);
+        self.more_steps.drain(..).for_each(|_| meter::tick(8));
+        self.more_steps.shrink_to(REUSED_CAPACITY_MAX);
+    }
+
+    #[inline]
+    fn push(&mut self, step: UndoStep<C>) {
+        match self.first_step {
+            None => self.first_step = Some(step),
+            Some(_) => self.more_steps.push(step),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Expiry of keys, internal records and hash fields. Expired data is hidden at once and freed incrementally.
+
+use sunstar_base::Slot;
+
+use super::tables::SlotTables;
+use crate::collection::Collection;
+use crate::indexes::{KeyLock, LockKind, LockMode};
+use crate::planted::{PlantedBug, is_planted};
+use crate::table::{Entry, ExpiryKey, Location, Name};
+
+/// The number of hash fields that count as one key in the budget for removing expired data.
+const FIELDS_PER_BUDGET_KEY: usize = 4;
+
+/// Methods that hide expired keys and fields before they are removed.
+impl SlotTables {
+    /// Returns whether an entry has expired. If it has expired only by the current read's clock and not yet by log
+    /// time, this is recorded so that the read's result is discarded.
+    #[inline]
+    pub fn is_expired(&self, slot: Slot, entry: &Entry) -> bool {
+        let end = entry.effective_expiry();
+        end != 0 && self.deadline_has_passed(slot, end)
+    }
+
+    #[inline]
+    fn deadline_has_passed(&self, slot: Slot, deadline: u64) -> bool {
+        let due = self.offsets().log_time(slot, deadline);
+        if due <= self.context.now_ms {
+            return true;
+        }
+        let has_passed =
+            due <= self.read_clock.now_ms.get() && !is_planted(PlantedBug::ReadsWhatIsDue);
+        if has_passed {
+            self.read_clock.unlogged_expiry.set(self.read_clock.unlogged_expiry.get().max(due));
+        }
+        has_passed
+    }
+
+    /// Returns `hash` with its expired fields hidden, recording fields that expired only by the read's clock. If
+    /// `names` is given, only those fields are checked, so other fields do not make the read wait for the log.
+    #[cold]
+    pub fn hide_expired_fields<'a>(
+        &self,
+        slot: Slot,
+        hash: Collection<'a>,
+        names: Option<&[&[u8]]>,
+    ) -> Collection<'a> {
+        if let Some(timed) =
+            hash.as_expiring_hash().filter(|_| self.read_time_ms() > self.context.now_ms)
+        {
+            let meet = |deadline| _ = deadline != 0 && self.deadline_has_passed(slot, deadline);
+            match names {
+                Some(names) => {
+                    names.iter().filter_map(|it| timed.field(it)).for_each(|it| meet(it.deadline));
+                }
+                None => meet(timed.deadlines_around(self.now_ms(slot))[0].unwrap_or(0)),
+            }
+        }
+        hash.hide_expired_at(self.slot_log_time_ms(slot))
+    }
+
+    /// Returns the number of expired hash fields that are not yet removed. Such expiry changes a key but not its version.
+    #[inline]
+    pub fn expired_field_count(&self, slot: Slot, entry: &Entry) -> usize {
+        entry.expiring_hash().map_or(0, |hash| hash.count_expired(self.slot_log_time_ms(slot)))
+    }
+
+    /// Returns the latest passed and the earliest future deadline of an entry and its fields.
+    pub fn deadlines_around(&self, slot: Slot, entry: &Entry) -> [Option<u64>; 2] {
+        let now_ms = self.slot_log_time_ms(slot);
+        let [last, next] =
+            entry.expiring_hash().map_or([None; 2], |it| it.deadlines_around(now_ms));
+        match entry.expiry() {
+            0 => [last, next],
+            expiry if expiry <= now_ms => [last.max(Some(expiry)), next],
+            expiry => [last, Some(next.map_or(expiry, |next| next.min(expiry)))],
+        }
+    }
+
+    /// Returns whether a user key or one of its fields has expired but is not yet removed. A read uses its own clock.
+    pub fn has_expired_data(&self, slot: Slot, name: Name<'_>) -> bool {
+        self.entry_if_may_expire(slot, name).is_some_and(|entry| {
+            let deadlines = [entry.expiry(), entry.first_field_deadline()];
+            deadlines.iter().any(|deadline| (1..=self.now_ms(slot)).contains(deadline))
+        })
+    }
+
+    /// Returns a user key's entry, even if expired. Returns `None` early if its slot has no deadlines.
+    pub fn entry_if_may_expire(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
+        let stored = || self.stored_entry_at(Location { slot, hash: name.hash() }, name);
+        self.expiries.has_deadline_in(slot).then(stored).flatten()
+    }
+
+    /// Returns the slot's clock according to log time, ignoring the current read's clock.
+    pub(super) fn slot_log_time_ms(&self, slot: Slot) -> u64 {
+        self.context.now_ms.saturating_add_signed(self.offsets().get(slot))
+    }
+}
+
+/// Methods that remove expired keys and fields.
+impl SlotTables {
+    /// Returns the earliest deadline in any served slot.
+    pub fn next_expiry(&self) -> Option<u64> {
+        self.first_to_expire().map(|(due, ..)| due)
+    }
+
+    /// Removes up to about `keys_max` expired keys from the served slots.
+    ///
+    /// Frozen and arriving slots are skipped, because they must match the other group's copy.
+    #[inline]
+    pub fn remove_expired(&mut self, keys_max: usize) {
+        if self.expiries.is_any_due(self.context.now_ms) {
+            self.remove_oldest_expired(keys_max);
+        }
+    }
+
+    fn remove_oldest_expired(&mut self, mut keys_max: usize) {
+        while keys_max > 0 {
+            let first = self.first_to_expire().filter(|&(due, ..)| due <= self.context.now_ms);
+            let Some((_, slot, row)) = first else { return };
+            let row = row.or_else(|| self.table(slot)?.first_expiry()).expect("it has a first one");
+            let fields =
+                self.remove_expiring(slot, row, keys_max.saturating_mul(FIELDS_PER_BUDGET_KEY));
+            keys_max -= fields.div_ceil(FIELDS_PER_BUDGET_KEY).max(1);
+        }
+    }
+
+    /// Returns the next entry to expire as (log time, slot, sort key), with no sort key if it is the slot's earliest.
+    /// Skips keys of prepared transactions, which must stay unchanged.
+    fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryKey>)> {
+        let mut first: Option<(u64, Slot, Option<ExpiryKey>)> = None;
+        for (due, slot) in self.served_slot_deadlines() {
+            if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.context.now_ms)) {
+                break;
+            }
+            if due > self.context.now_ms
+                || self.locks.count(LockKind::Prepared) == 0
+                || is_planted(PlantedBug::HeldKeysExpire)
+            {
+                return Some((due, slot, None));
+            }
+            let free =
+                self.table(slot)?.first_expiry_where(&|row| !self.is_key_locked_by_txn(slot, row));
+            let candidate =
+                free.map(|row| (self.offsets().log_time(slot, row.deadline), slot, free));
+            first = first.into_iter().chain(candidate).min();
+        }
+        first
+    }
+
+    fn is_key_locked_by_txn(&self, slot: Slot, ExpiryKey { deadline, hash }: ExpiryKey) -> bool {
+        let entry = self.table(slot).and_then(|table| table.find_expiring(hash, deadline));
+        entry.filter(|it| !it.is_record()).is_some_and(|entry| {
+            let key = KeyLock::of_key(Location::of_key(entry.key()), LockMode::Shared);
+            self.locks
+                .locks_on(slot, LockMode::Exclusive)
+                .any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
+        })
+    }
+
+    fn served_slot_deadlines(&self) -> impl Iterator<Item = (u64, Slot)> {
+        let is_open = |slot| {
+            self.serves_or_has_slot_lock(slot)
+                || is_planted(PlantedBug::HeldKeysExpire) && self.owns(slot)
+        };
+        self.expiries.first_deadlines().filter(move |&(_, slot)| is_open(slot))
+    }
+
+    /// Removes the entries that match `row`. From a surviving hash, removes up to `fields_max` fields and returns the
+    /// count.
+    fn remove_expiring(&mut self, slot: Slot, row: ExpiryKey, fields_max: usize) -> usize {
+        let ExpiryKey { deadline: due, hash } = row;
+        while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, due)) {
+            let (Name { key, is_record, database }, is_gone) =
+                (entry.name(), self.is_expired(slot, entry));
+            let key = key.to_vec();
+            let mut cursor = self.raw_cursor(slot, Name { key: &key, is_record, database });
+            if !is_gone {
+                return cursor.remove_expired_fields(fields_max);
+            }
+            cursor.remove_expired();
+        }
+        0
+    }
+}

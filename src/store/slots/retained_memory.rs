@@ -1,0 +1,117 @@
+//! Estimates the memory that only a copy-on-write snapshot (*image*) still holds, because the state was overwritten since.
+//!
+//! Nothing is counted where blocks are copied, so writes pay nothing for this. The image is compared with the state
+//! instead, by reference, a few pages at a time. Large tables and collections are sampled. The result is an estimate,
+//! differs between replicas, and must decide nothing that is replicated.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::page::{PAGE_COUNT, PAGE_SLOTS, Page, Pages};
+use super::tables::SlotTables;
+use crate::table::{Entry, REF_COUNTED_BYTES_MIN, Table};
+
+/// The number of parts in which a snapshot is measured and released.
+pub const SNAPSHOT_PAGES: usize = PAGE_COUNT;
+
+/// The bounds on the blocks sampled per table. The target is one in 16 blocks, or one per 256 KiB if that is more.
+const SAMPLED_BLOCKS_RANGE: (usize, usize) = (4, 2_048);
+
+/// Tables with a smaller average entry size are not inspected per entry, because such entries share no storage.
+const SMALL_ENTRY_BYTES: u64 = ENTRY_OVERHEAD + REF_COUNTED_BYTES_MIN as u64;
+
+/// The approximate memory overhead of an entry, excluding its key and value.
+const ENTRY_OVERHEAD: u64 = 64;
+
+/// The memory retained only by a snapshot, for each page measured so far.
+#[derive(Debug, Default)]
+pub struct RetainedMemory {
+    /// The retained bytes of each page. Empty until some page retains memory.
+    by_page: Vec<u64>,
+    bytes: u64,
+}
+
+impl RetainedMemory {
+    /// Returns the retained bytes of all pages.
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the retained bytes of one page, or 0 if it has not been measured.
+    pub fn page_bytes(&self, page: usize) -> u64 {
+        self.by_page.get(page).copied().unwrap_or(0)
+    }
+
+    /// Sets the retained bytes of one page.
+    pub fn set(&mut self, page: usize, bytes: u64) {
+        if bytes != self.page_bytes(page) {
+            self.by_page.resize(PAGE_COUNT, 0);
+            self.bytes = self.bytes - std::mem::replace(&mut self.by_page[page], bytes) + bytes;
+        }
+    }
+
+    /// Measures the snapshot's `pages` in `range` by comparing them with the live `tables`.
+    pub fn measure_pages(&mut self, pages: &Pages, tables: &SlotTables, range: Range<usize>) {
+        for number in range {
+            let Some(old) = &pages[number] else { continue };
+            let new = tables.page(number);
+            let is_shared = new.is_some_and(|new| std::ptr::eq(new, Rc::as_ptr(old)));
+            self.set(number, if is_shared { 0 } else { retained_by_page(old, new) });
+        }
+    }
+}
+
+fn retained_by_page(old: &Page, new: Option<&Page>) -> u64 {
+    let cost =
+        |index| Some(unshared_bytes(old.table(index)?, new.and_then(|new| new.table(index))));
+    (0..PAGE_SLOTS).filter_map(cost).sum()
+}
+
+/// Returns the memory of table `old` that is not shared with table `new`, in bytes.
+pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
+    let Some(new) = new else { return old.totals().bytes.actual };
+    let is_same = match (old, new) {
+        (Table::Small(old), Table::Small(new)) => Rc::ptr_eq(old, new),
+        (Table::Indexed(old), Table::Indexed(new)) => Rc::ptr_eq(old, new),
+        _ => false,
+    };
+    if is_same || old.len() == 0 {
+        return 0;
+    }
+    let (blocks, bytes) = (old.block_count(), old.totals().bytes.actual);
+    let by_size = usize::try_from(bytes >> 18).unwrap_or(usize::MAX);
+    let samples =
+        by_size.max(blocks / 16).clamp(SAMPLED_BLOCKS_RANGE.0, SAMPLED_BLOCKS_RANGE.1).min(blocks);
+    let chosen = (0..samples).map(|sample| (2 * sample + 1) * blocks / (2 * samples));
+    let copied = chosen.filter(|&block| !old.shares_block(new, block));
+    if bytes / old.len() as u64 <= SMALL_ENTRY_BYTES {
+        return bytes / samples as u64 * copied.count() as u64;
+    }
+    let cost: u64 = copied.map(|block| retained_by_block(old.block(block), new, block)).sum();
+    (cost / samples as u64 * blocks as u64).min(bytes)
+}
+
+/// Returns the bytes retained by the `old` entries, whose block was copied to block `number` of `table`.
+///
+/// Shared storage is looked for only at the old position, because a search by name causes several cache misses. So an
+/// entry that moved into a removed entry's position counts as overwritten.
+fn retained_by_block(old: &[Entry], table: &Table, number: usize) -> u64 {
+    let copies = table.block(number);
+    let cost = |(position, old): (usize, &Entry)| {
+        let is_shared = copies.get(position).is_some_and(|copy| copy.shares_storage(old));
+        ENTRY_OVERHEAD
+            + if is_shared { 0 } else { old.len() as u64 + retained_by_nodes(old, table) }
+    };
+    old.iter().enumerate().map(cost).sum()
+}
+
+/// Returns the bytes of an entry's large collection or long string that the same key in `table` no longer shares.
+fn retained_by_nodes(old: &Entry, table: &Table) -> u64 {
+    let new = || table.get(old.name());
+    let large = old.as_large().map_or(0, |large| {
+        new()
+            .and_then(Entry::as_large)
+            .map_or_else(|| large.memory_bytes(), |new| large.unshared_bytes(new))
+    });
+    large + old.as_long().map_or(0, |string| string.unshared_bytes(new().and_then(Entry::as_long)))
+}

@@ -1,0 +1,263 @@
+//! When, or how often, each key was used: four bytes beside each entry, only while the cluster evicts.
+//!
+//! Reads are not logged, so this data differs between replicas and is not replicated. A call that is undone may leave a
+//! key with its neighbour's record, which costs no more than a poor choice of victim.
+//!
+//! Frequencies are Redis': a logarithmic counter of eight bits that decays with time (Morris, "Counting large numbers of
+//! events in small registers", 1978).
+
+use sunstar_base::eviction::{Eviction, Order};
+use sunstar_base::{Slot, Term};
+
+use super::page::{PAGE_COUNT, PAGE_SLOTS};
+use super::protected_keys::ProtectedKeys;
+use crate::encoding::content_hash;
+
+/// The resolution of the LRU clock. Half of its 32-bit range is over a year.
+const LRU_TICK_MS: u64 = 16;
+
+/// The LFU counter of a new key, which keeps it from being evicted first.
+const INITIAL_FREQUENCY: u8 = 5;
+
+/// A key's access statistic for eviction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    /// The milliseconds since the key's last access.
+    Idle(u64),
+    /// The key's LFU counter.
+    Frequency(u8),
+}
+
+/// One access record per entry, in table order: the LRU tick of the last access, or for LFU its second (24 bits) and
+/// the counter. A zero or missing record means no access since `started_ms`.
+pub(super) struct UsageTracker {
+    pub(super) config: Eviction,
+    started_ms: u64,
+    /// The group's Raft term and its start time. Earlier reads may have been served by another leader.
+    pub(super) term: (Term, u64),
+    access_pages: Vec<Option<Box<[Vec<u32>; PAGE_SLOTS]>>>,
+    random_counter: u64,
+    /// The slots that have evictable keys, each paired with the cumulative count of such keys.
+    pub(super) slot_weights: Vec<(u64, Slot)>,
+    /// The number of samples until `slot_weights` is recomputed.
+    pub(super) samples_left: u64,
+    pub(super) protected_keys: ProtectedKeys,
+}
+
+impl UsageTracker {
+    pub(super) fn new(config: Eviction, started_ms: u64) -> Self {
+        Self {
+            config,
+            started_ms,
+            term: (Term(0), started_ms),
+            access_pages: vec![None; PAGE_COUNT],
+            random_counter: 0,
+            slot_weights: Vec::new(),
+            samples_left: 0,
+            protected_keys: ProtectedKeys::default(),
+        }
+    }
+
+    /// Returns whether the access records keep their meaning under the eviction settings `rule`.
+    pub(super) fn is_compatible(&self, rule: Eviction) -> bool {
+        self.is_lfu() == (rule.policy.order == Order::LeastFrequent)
+    }
+
+    fn is_lfu(&self) -> bool {
+        self.config.policy.order == Order::LeastFrequent
+    }
+
+    pub(super) fn next_random(&mut self) -> u64 {
+        self.random_counter += 1;
+        content_hash::of_words(self.started_ms, &[self.random_counter])
+    }
+
+    #[inline(never)]
+    pub(super) fn insert(&mut self, slot: Slot, position: usize, now_ms: u64) {
+        let first =
+            if self.is_lfu() { Usage::Frequency(INITIAL_FREQUENCY) } else { Usage::Idle(0) };
+        self.set(slot, position, first, now_ms);
+    }
+
+    /// Mirrors a swap-remove in the table: the record at `last` moves to `position`.
+    #[inline(never)]
+    pub(super) fn remove(&mut self, slot: Slot, position: usize, last: usize) {
+        let moved = self.access_record(slot, last);
+        let records = self.access_records_mut(slot);
+        if let Some(record) = records.get_mut(position) {
+            *record = moved;
+        }
+        records.truncate(last);
+        if records.len() < records.capacity() / 4 {
+            records.shrink_to(2 * records.len());
+        }
+    }
+
+    pub(super) fn clear(&mut self, slot: Slot) {
+        *self.access_records_mut(slot) = Vec::new();
+    }
+
+    pub(super) fn touch(&mut self, slot: Slot, position: usize, now_ms: u64) {
+        let now = match self.get(slot, position, now_ms) {
+            Usage::Idle(_) => Usage::Idle(0),
+            Usage::Frequency(count) => {
+                let odds = u64::from(count.saturating_sub(INITIAL_FREQUENCY))
+                    * u64::from(self.config.log_factor)
+                    + 1;
+                Usage::Frequency(
+                    count.saturating_add(self.next_random().is_multiple_of(odds).into()),
+                )
+            }
+        };
+        self.set(slot, position, now, now_ms);
+    }
+
+    /// Sets a key's access record. Ignores an idle time under LFU, and a frequency under other policies.
+    #[expect(clippy::cast_possible_truncation, reason = "the clocks wrap around")]
+    pub(super) fn set(&mut self, slot: Slot, position: usize, known: Usage, now_ms: u64) {
+        let record = match (known, self.is_lfu()) {
+            (Usage::Idle(idle_ms), false) => {
+                let idle = (idle_ms / LRU_TICK_MS).min(i32::MAX as u64 / 2);
+                (now_ms / LRU_TICK_MS).wrapping_sub(idle) as u32
+            }
+            (Usage::Frequency(count), true) => ((now_ms / 1_000) as u32) << 8 | u32::from(count),
+            _ => return,
+        };
+        let records = self.access_records_mut(slot);
+        if records.len() <= position {
+            records.resize(position + 1, 0);
+        }
+        records[position] = record;
+    }
+
+    pub(super) fn get(&self, slot: Slot, position: usize, now_ms: u64) -> Usage {
+        let record = self.access_record(slot, position);
+        let idle_ms = self.idle_ms(record, now_ms);
+        if !self.is_lfu() {
+            return Usage::Idle(idle_ms);
+        }
+        let count = if record == 0 { INITIAL_FREQUENCY } else { record.to_le_bytes()[0] };
+        let minutes = idle_ms.min(self.term_age_ms(now_ms)) / 60_000;
+        let decay = minutes.checked_div(self.config.decay_minutes.into()).unwrap_or(0);
+        Usage::Frequency(count.saturating_sub(decay.try_into().unwrap_or(u8::MAX)))
+    }
+
+    /// Returns a score that is higher for less recently or less frequently used keys.
+    pub(super) fn coldness(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
+        const IDLE_BITS: u32 = 48;
+        const IDLE_MAX: u64 = (1 << IDLE_BITS) - 1;
+        // Keys without access data came from a snapshot, so rank them colder than writes replayed before `started_ms`.
+        let idle_ms = match self.access_record(slot, position) {
+            0 => IDLE_MAX / 2,
+            record => self.idle_ms(record, now_ms),
+        };
+        match self.get(slot, position, now_ms) {
+            Usage::Idle(_) => idle_ms,
+            // Reads before this term are unknown, so rank older keys as hotter: they survived eviction under earlier
+            // leaders.
+            Usage::Frequency(count) if idle_ms > self.term_age_ms(now_ms) => {
+                u64::from(!count) << IDLE_BITS | (IDLE_MAX - idle_ms)
+            }
+            Usage::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
+        }
+    }
+
+    /// Returns a 48-bit lower bound on a key's coldness, comparable between groups and leaders. Idle time is capped at
+    /// the term's age; otherwise a new leader would evict its hot keys before other groups' cold ones.
+    pub(super) fn min_coldness(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
+        const IDLE_BITS: u32 = 40;
+        // LFU times are whole seconds. Round idle time up, or keys would tie with those of a newly elected leader.
+        let rounding_ms = if self.is_lfu() { 1_000 } else { 0 };
+        let idle_ms = self.idle_ms(self.access_record(slot, position), now_ms) + rounding_ms;
+        let term_ms = now_ms.saturating_sub(self.term.1) / LRU_TICK_MS * LRU_TICK_MS;
+        let idle_ms = idle_ms.min(term_ms).min((1 << IDLE_BITS) - 1);
+        match self.get(slot, position, now_ms) {
+            Usage::Idle(_) => idle_ms,
+            Usage::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
+        }
+    }
+
+    /// Returns the age of the current term, rounded up to whole seconds like LFU records.
+    const fn term_age_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.term.1).next_multiple_of(1_000)
+    }
+
+    /// Returns a record's idle time. A record in the near future, from a read's faster clock, counts as 0.
+    #[expect(clippy::cast_possible_truncation, reason = "the clocks wrap around")]
+    fn idle_ms(&self, record: u32, now_ms: u64) -> u64 {
+        const AHEAD_MAX: u32 = 1 << 20;
+        let since = |now: u32, then: u32| {
+            if then.wrapping_sub(now) < AHEAD_MAX { 0 } else { u64::from(now.wrapping_sub(then)) }
+        };
+        match record {
+            0 => now_ms.saturating_sub(self.started_ms),
+            _ if self.is_lfu() => {
+                (since(((now_ms / 1_000) as u32) << 8, record & !0xff) >> 8) * 1_000
+            }
+            _ => since((now_ms / LRU_TICK_MS) as u32, record) * LRU_TICK_MS,
+        }
+    }
+
+    fn access_record(&self, slot: Slot, position: usize) -> u32 {
+        let page = self.access_pages[slot.position() / PAGE_SLOTS].as_ref();
+        page.and_then(|page| page[slot.position() % PAGE_SLOTS].get(position)).map_or(0, |it| *it)
+    }
+
+    fn access_records_mut(&mut self, slot: Slot) -> &mut Vec<u32> {
+        let page = &mut self.access_pages[slot.position() / PAGE_SLOTS];
+        &mut page.get_or_insert_with(|| Box::new([const { Vec::new() }; PAGE_SLOTS]))
+            [slot.position() % PAGE_SLOTS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::eviction::Policy;
+
+    use super::*;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    fn usage_tracker(order: Order) -> UsageTracker {
+        let policy = Policy { order, is_volatile: false };
+        UsageTracker::new(Eviction { policy, samples: 5, log_factor: 10, decay_minutes: 1 }, NOW_MS)
+    }
+
+    #[test]
+    fn a_record_follows_its_entry_in_a_swap_remove() {
+        let (mut tracker, slot) = (usage_tracker(Order::LeastRecent), Slot::default());
+        for position in 0..3 {
+            tracker.insert(slot, position, NOW_MS + 1_600 * position as u64);
+        }
+        tracker.remove(slot, 0, 2);
+        let idle = [0, 1].map(|position| tracker.get(slot, position, NOW_MS + 4_800));
+        assert_eq!(idle, [Usage::Idle(1_600), Usage::Idle(3_200)]);
+        assert_eq!(tracker.get(slot, 0, NOW_MS), Usage::Idle(0), "by a clock that is behind");
+    }
+
+    #[test]
+    fn a_new_leader_does_not_rank_the_oldest_keys_coldest() {
+        let (mut tracker, slot, hour) =
+            (usage_tracker(Order::LeastFrequent), Slot::default(), 3_600_000);
+        tracker.insert(slot, 0, NOW_MS);
+        tracker.insert(slot, 1, NOW_MS + hour - 5_000);
+        tracker.term = (Term(2), NOW_MS + hour);
+        assert_eq!(tracker.get(slot, 0, NOW_MS + hour), Usage::Frequency(INITIAL_FREQUENCY));
+        assert!(
+            tracker.coldness(slot, 0, NOW_MS + hour) < tracker.coldness(slot, 1, NOW_MS + hour)
+        );
+    }
+
+    #[test]
+    fn frequencies_grow_as_those_of_redis_and_decay() {
+        let (mut tracker, slot) = (usage_tracker(Order::LeastFrequent), Slot::default());
+        tracker.insert(slot, 0, NOW_MS);
+        assert_eq!(tracker.get(slot, 0, NOW_MS), Usage::Frequency(INITIAL_FREQUENCY));
+        (0..100_000).for_each(|_| tracker.touch(slot, 0, NOW_MS));
+        // Redis documents a counter of 142 for this number of hits.
+        let Usage::Frequency(count @ 125..=165) = tracker.get(slot, 0, NOW_MS) else {
+            panic!("{:?}", tracker.get(slot, 0, NOW_MS))
+        };
+        assert_eq!(tracker.get(slot, 0, NOW_MS + 600_000), Usage::Frequency(count - 10));
+    }
+}

@@ -1,0 +1,107 @@
+//! Watch marks, which let `WATCH` detect that an absent key was created and deleted again.
+//!
+//! An absent key has no version, so creating and deleting it would go unnoticed. Watching it therefore stores a mark in
+//! its slot, and creating the key removes the mark:
+//!
+//! ```text
+//! WATCH k ──▶ mark 41.3 ───────────────────▶ EXEC finds mark 41.3: nothing has happened to k
+//!                 └── SET k: no mark ─ DEL k ─▶ EXEC finds no mark, or a newer one: k has changed
+//! ```
+//!
+//! The other way would be to remember every deleted key for a while. Every deletion would then pay for a rare `WATCH`,
+//! and forgotten deletions would fail transactions needlessly. Here a slot without marks pays nothing. A mark counts
+//! its watchers, and is removed with the last one, or after a day if a watcher never releases it.
+//!
+//! A mark is a record among its slot's entries, like those of `ONCE`: it is part of snapshots, hashes and memory
+//! accounting, migrates with its slot, and expires. It is named by the key's hash, so a collision within a slot only
+//! fails a transaction needlessly.
+
+use sunstar_base::Slot;
+
+use super::tables::SlotTables;
+use crate::planted::{PlantedBug, is_planted};
+use crate::table::records::WATCH_PREFIX;
+use crate::table::{Meta, Name};
+
+/// How long the record that tracks a watched absent key lives after the last `WATCH`, in milliseconds of log time.
+const MARK_TTL_MS: u64 = 24 * 3_600_000;
+
+/// The unique ID of a *watch mark*, the record that tracks a watched absent key. Creating the key removes the mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WatchMark {
+    /// The version of the log entry that created the mark.
+    pub version: u64,
+    /// The position of the creating command within its log entry.
+    pub command_position: u32,
+}
+
+fn mark_name(hash: u64) -> [u8; 9] {
+    let mut name = [WATCH_PREFIX; 9];
+    name[1..].copy_from_slice(&hash.to_le_bytes());
+    name
+}
+
+/// A stored watch mark, with its reference count and expiry.
+struct MarkRecord {
+    mark: WatchMark,
+    /// The number of clients that watch the key through this mark.
+    watchers: u32,
+    expiry: u64,
+}
+
+impl SlotTables {
+    /// Returns the watch mark of the absent `key`, if it has one.
+    pub fn watch_mark(&self, slot: Slot, key: Name<'_>) -> Option<WatchMark> {
+        self.load_mark(slot, self.stored_name(slot, key).hash()).map(|record| record.mark)
+    }
+
+    /// Adds a watcher to the absent `key`. If the key has no mark, creates one for the command at `command_position` in the
+    /// current log entry.
+    pub fn add_watcher(&mut self, slot: Slot, key: Name<'_>, command_position: u32) {
+        let (version, now_ms) = (self.context().version, self.now_ms(slot));
+        let hash = self.stored_name(slot, key).hash();
+        let new =
+            MarkRecord { mark: WatchMark { version, command_position }, watchers: 0, expiry: 0 };
+        let record = self.load_mark(slot, hash).unwrap_or(new);
+        let (watchers, expiry) =
+            (record.watchers.saturating_add(1), now_ms.saturating_add(MARK_TTL_MS));
+        self.store_mark(slot, hash, &MarkRecord { watchers, expiry, ..record });
+    }
+
+    /// Removes one watcher from the mark of `key`, and the mark itself with its last watcher.
+    pub fn remove_watcher(&mut self, slot: Slot, key: Name<'_>) {
+        let hash = self.stored_name(slot, key).hash();
+        let Some(record) = self.load_mark(slot, hash) else { return };
+        match record.watchers {
+            0 | 1 => self.remove_watch_mark(slot, hash),
+            watchers => {
+                self.store_mark(slot, hash, &MarkRecord { watchers: watchers - 1, ..record })
+            }
+        }
+    }
+
+    /// Removes the watch mark of the key with this hash, so that its watchers see a change.
+    pub fn remove_watch_mark(&mut self, slot: Slot, hash: u64) {
+        if !is_planted(PlantedBug::MarkOutlivesKey) {
+            self.raw_cursor(slot, Name::of_record(&mark_name(hash))).remove();
+        }
+    }
+
+    fn load_mark(&self, slot: Slot, hash: u64) -> Option<MarkRecord> {
+        let entry = self.live_entry(slot, Name::of_record(&mark_name(hash)))?;
+        let (words, _) = entry.value().as_chunks();
+        let &[command_position, watchers] = words else { return None };
+        let [command_position, watchers] = [command_position, watchers].map(u32::from_le_bytes);
+        let Meta { version, expiry } = entry.meta();
+        Some(MarkRecord { mark: WatchMark { version, command_position }, watchers, expiry })
+    }
+
+    fn store_mark(&mut self, slot: Slot, hash: u64, record: &MarkRecord) {
+        let &MarkRecord { mark: WatchMark { version, command_position }, watchers, expiry } =
+            record;
+        let value = [command_position.to_le_bytes(), watchers.to_le_bytes()];
+        let name = mark_name(hash);
+        let mut cursor = self.live_cursor(slot, Name::of_record(&name));
+        cursor.put_with_meta(value.as_flattened(), Meta { version, expiry });
+    }
+}

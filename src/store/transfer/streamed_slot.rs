@@ -1,0 +1,188 @@
+//! Writes a slot to an RDB file directly from the chunks of a full transfer round.
+//!
+//! A node does this for `SYNC` while holding its own data, nearly all of which may be in one slot. So only internal
+//! records are rebuilt. The parts of a large value are consecutive, and are read once to count and once to write.
+
+use std::io::{self, ErrorKind, Write};
+
+use sunstar_base::Slot;
+use sunstar_base::limits::DATABASES;
+use sunstar_rdb::Writer;
+
+use super::piece::{Change, Piece};
+use super::slot_content::SlotContent;
+use crate::collection::{Format, PartSource, write_parts};
+use crate::indexes::DatabaseMap;
+use crate::string::StringPart;
+use crate::table::{Entry, Meta};
+use crate::tree::LazyFree;
+
+/// A repeatable source that returns a round's chunk by number, or `None` after the last.
+pub type PieceSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
+
+/// A full slot export whose keys are streamed from its chunks instead of being loaded into memory.
+pub struct StreamedSlot<'a> {
+    pieces: PieceSource<'a>,
+    records: SlotContent,
+    key_count: usize,
+    digest: u64,
+}
+
+impl<'a> StreamedSlot<'a> {
+    /// Scans the chunks once to load the internal records and count the keys. Their hashes must have been checked.
+    ///
+    /// # Errors
+    /// If a piece cannot be read.
+    pub fn read(slot: Slot, pieces: PieceSource<'a>) -> io::Result<Self> {
+        let mut round = Self { pieces, records: SlotContent::new(slot), key_count: 0, digest: 0 };
+        for_each_piece(pieces, 0, |_, changes| {
+            for &change in changes {
+                let Change::Put { name, meta, format, value } = change else { continue };
+                if name.is_record {
+                    round.records.put(name, |it| it.load(format, value, meta, LazyFree::default()));
+                } else if !format.is_continuation() {
+                    round.key_count += 1;
+                }
+                if !name.is_transient() {
+                    let hash = name.record_hash(format, value, Meta { version: 0, ..meta });
+                    round.digest = round.digest.wrapping_add(hash);
+                }
+            }
+            Ok(true)
+        })?;
+        Ok(round)
+    }
+
+    /// Returns the slot's internal records, without its user keys.
+    pub const fn records(&self) -> &SlotContent {
+        &self.records
+    }
+
+    /// Returns the number of user keys.
+    pub const fn key_count(&self) -> usize {
+        self.key_count
+    }
+
+    /// Returns the hash of the restorable content, like [`SlotContent::digest`].
+    pub const fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Writes all keys, adding `ahead_ms` to deadlines to get Unix times. Calls `on_versioned` with the key of each stream
+    /// that [`sunstar_rdb::Element::has_versioned_encoding`] flags.
+    ///
+    /// # Errors
+    /// If a chunk cannot be read, or the writer fails.
+    pub fn write(
+        &self,
+        writer: &mut Writer<impl Write>,
+        ahead_ms: i64,
+        mut on_versioned: impl FnMut(&[u8]),
+    ) -> io::Result<()> {
+        let order = DatabaseMap::from_table(self.records.table());
+        for_each_piece(self.pieces, 0, |number, changes| {
+            for (at, &change) in changes.iter().enumerate() {
+                let Change::Put { name, meta: Meta { expiry, .. }, format, value } = change else {
+                    continue;
+                };
+                let database = (0..DATABASES).find(|&it| order.stored_number(it) == name.database);
+                let Some(database) = database.filter(|_| !name.is_record) else { continue };
+                let unix_expiry = (expiry != 0).then(|| ahead_ms.saturating_add_unsigned(expiry));
+                let parts: PartSource<'_> = &|visit| {
+                    visit(value)?;
+                    if visit_continuations(format, &changes[at + 1..], visit)? {
+                        for_each_piece(self.pieces, number + 1, |_, later| {
+                            visit_continuations(format, later, visit)
+                        })?;
+                    }
+                    Ok(())
+                };
+                writer.select_database(database);
+                match format {
+                    Format::String => writer.write_string(name.key, value, unix_expiry)?,
+                    Format::Packed(_) => {
+                        let entry = Entry::from_part(format, value);
+                        let small = entry.collection().expect("it is packed").to_rdb();
+                        writer.write_collection(name.key, &small, unix_expiry)?;
+                    }
+                    Format::FirstPart(kind) => {
+                        if write_parts(writer, name.key, unix_expiry, kind, parts, ahead_ms)? {
+                            on_versioned(name.key);
+                        }
+                    }
+                    Format::FirstStringPart => {
+                        write_long_string(writer, name.key, unix_expiry, parts)?
+                    }
+                    Format::NextPart(_) | Format::NextStringPart => {}
+                }
+            }
+            Ok(true)
+        })
+    }
+}
+
+/// Calls `visit` with the number and changes of each chunk from `first` on, until it returns false.
+fn for_each_piece(
+    pieces: PieceSource<'_>,
+    first: usize,
+    mut visit: impl FnMut(usize, &[Change<'_>]) -> io::Result<bool>,
+) -> io::Result<()> {
+    let mut number = first;
+    while let Some(bytes) = pieces(number)? {
+        let piece =
+            Piece::parse(&bytes).map_err(|it| io::Error::new(ErrorKind::InvalidData, it))?;
+        if !visit(number, &piece.changes().collect::<Vec<_>>())? {
+            break;
+        }
+        number += 1;
+    }
+    Ok(())
+}
+
+/// Visits the leading changes that continue a large value of encoding `first`. Returns whether every change continued it.
+fn visit_continuations(
+    first: Format,
+    changes: &[Change<'_>],
+    visit: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<bool> {
+    let next = if let Format::FirstPart(kind) = first {
+        Format::NextPart(kind)
+    } else {
+        Format::NextStringPart
+    };
+    for change in changes {
+        match *change {
+            Change::Put { format, value, .. } if format == next => visit(value)?,
+            _ => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
+fn write_long_string(
+    writer: &mut Writer<impl Write>,
+    key: &[u8],
+    expiry_ms: Option<i64>,
+    parts: PartSource<'_>,
+) -> io::Result<()> {
+    let (mut length, mut written) = (0, 0);
+    parts(&mut |part| {
+        length = length.max(StringPart::parse_trusted(part).string_len());
+        Ok(())
+    })?;
+    writer.begin_string(key, length, expiry_ms);
+    let mut write_at = |offset: usize, bytes: &[u8]| -> io::Result<()> {
+        static ZEROS: [u8; 4 << 10] = [0; _];
+        let disorder = || io::Error::new(ErrorKind::InvalidData, "blocks are out of order");
+        let gap = offset.checked_sub(written).ok_or_else(disorder)?;
+        for start in (0..gap).step_by(ZEROS.len()) {
+            writer.append_string_bytes(&ZEROS[..ZEROS.len().min(gap - start)])?;
+        }
+        written = offset + bytes.len();
+        writer.append_string_bytes(bytes)
+    };
+    parts(&mut |part| {
+        StringPart::parse_trusted(part).extents().try_for_each(|(at, bytes)| write_at(at, bytes))
+    })?;
+    write_at(length, &[])
+}

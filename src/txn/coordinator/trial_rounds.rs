@@ -1,0 +1,145 @@
+//! Drives the rounds of a transaction with a trial run at the gateway. Lock waits and completion use the common code.
+
+use sunstar_base::call::call_of;
+use sunstar_base::{Micros, Slot};
+
+use super::host::{Buffer, Host};
+use super::{Coordinator, Phase, ReplyMode};
+use crate::dating::ValidityWindow;
+use crate::encoding::bytes_of;
+use crate::planted::{PlantedBug, is_planted};
+use crate::rehearsal::{CommitPlan, Cue};
+use crate::step::Step;
+use crate::transaction::NO_FENCE;
+
+/// How often a trial run that holds locks renews their leases.
+const LEASE_RENEWAL_INTERVAL: Micros = Micros::from_millis(700);
+
+impl<B: Buffer, E> Coordinator<B, E> {
+    /// Starts the next round of the trial run at the gateway.
+    pub(super) fn advance_trial_run(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        match self.trial_run.plan.take() {
+            Some(plan) if plan.is_stale && !plan.payloads.is_empty() => {
+                self.trial_run.plan = Some(CommitPlan { payloads: Vec::new(), ..plan });
+                return self.begin_step_round(Step::Prepare, plan.payloads, pause, host);
+            }
+            Some(plan) if !plan.is_stale => return self.commit(plan, pause, host),
+            // With all slots locked, a key can only have changed if transaction recovery released the locks.
+            Some(_) if self.slot_ranges.is_some() => self.locked_slots.clear(),
+            _ => {}
+        }
+        let due = self.slots_to_lock(host);
+        if !due.is_empty() {
+            self.choose_primary(&[], host);
+            self.trial_run.renewed_at = host.now();
+            let empty = due.into_iter().map(|slot| (slot, Vec::new()));
+            return self.begin_step_round(Step::Prepare, empty, pause, host);
+        }
+        if !std::mem::replace(&mut self.trial_run.has_begun, true) {
+            let mut call = B::from(self.scripts.clone());
+            call.add_all(&self.call);
+            host.begin_rehearsal(&call, &self.transaction, self.slot_ranges.as_ref());
+        }
+        let results = std::mem::take(&mut self.trial_run.read_results);
+        match host.rehearse(results, !self.participants.is_empty()) {
+            _ if self.reply_mode == ReplyMode::TrialRun && host.has_rehearsal_failed() => {
+                self.fall_back_to_log();
+            }
+            Cue::Ask(bodies) => {
+                // With all slots locked there is no later validation, so each read must be up to date.
+                self.trial_run.allows_stale_reads = self.slot_ranges.is_none();
+                self.begin_step_round(Step::Ask, bodies, pause, host);
+            }
+            Cue::Validate(bodies) => {
+                self.trial_run.allows_stale_reads =
+                    is_planted(PlantedBug::ValidatedByDeposedLeader);
+                self.begin_step_round(Step::Ask, bodies, pause, host);
+            }
+            // Uploading a large value needs per-slot steps, because it is stored as a record in its own slot.
+            Cue::Stage(..) if !self.continue_per_slot() => {}
+            Cue::Stage(slot, body) => {
+                self.choose_primary(&[slot], host);
+                self.begin_step_round(Step::Prepare, [(slot, body)], pause, host);
+            }
+            Cue::Ranges => self.restart_with_ranges(host),
+            Cue::Pause => {
+                (self.phase, self.in_flight) = (Phase::Paused, 1);
+                host.send(Micros(1), self.transaction.home, B::default());
+            }
+            Cue::Commit(plan) => self.prepare(plan, pause, host),
+            Cue::Done => self.phase = Phase::TrialRunDone,
+        }
+    }
+
+    /// Asks the slots to free this attempt's scratch copies. An unreachable slot frees its copy when the lease expires.
+    pub(super) fn release_scratch_copies(&mut self, has_committed: bool, host: &mut impl Host<B>) {
+        for (slot, body) in host.end_rehearsal(has_committed) {
+            if host.seems_down(slot) {
+                continue;
+            }
+            let mut call = B::from(Step::Ask.on_terms(&self.transaction, &self.params));
+            call.add_bytes(&call_of([body]));
+            self.append_last_slot_arg(&mut call, slot);
+            self.in_flight += 1;
+            host.read(Micros(0), slot, call);
+        }
+    }
+
+    /// Returns the slots to lock or renew before the trial run continues. They include the primary slot, because only
+    /// its lock keeps recovery from aborting the transaction.
+    fn slots_to_lock(&self, host: &impl Host<B>) -> Vec<Slot> {
+        let is_old = host.now().since(self.trial_run.renewed_at) >= LEASE_RENEWAL_INTERVAL;
+        let is_due = |slot: &Slot| is_old || !self.locked_slots.contains(slot);
+        let primary = self.transaction.home;
+        match &self.slot_ranges {
+            Some(ranges) => ranges.firsts().filter(is_due).collect(),
+            None if self.participants.is_empty() => Vec::new(),
+            None => self.participants.iter().copied().chain([primary]).filter(is_due).collect(),
+        }
+    }
+
+    /// Chooses the primary slot from `slots`, unless it is fixed, and looks up its fence. Runs once, before the first lock.
+    fn choose_primary(&mut self, slots: &[Slot], host: &impl Host<B>) {
+        if self.transaction.fence != NO_FENCE {
+            return;
+        }
+        if !self.is_primary_fixed && !slots.is_empty() {
+            self.transaction.home = host.choose_home(slots);
+        }
+        self.transaction.fence = host.fence_of(self.transaction.home);
+        self.trial_run.renewed_at = host.now();
+    }
+
+    fn prepare(&mut self, mut plan: CommitPlan, pause: Micros, host: &mut impl Host<B>) {
+        let slots: Vec<_> = plan.payloads.iter().map(|&(slot, _)| slot).collect();
+        self.choose_primary(&slots, host);
+        if !self.merge_plan_by_group(&mut plan, host) {
+            return;
+        }
+        (self.params.timestamp, self.params.validity) = (plan.timestamp, ValidityWindow::default());
+        let primary = self.transaction.home;
+        let others: Vec<_> = plan.payloads.extract_if(.., |(slot, _)| *slot != primary).collect();
+        plan.writers.retain(|&slot| slot != primary);
+        self.trial_run.plan = Some(plan);
+        if others.is_empty() {
+            self.advance_trial_run(pause, host);
+        } else {
+            self.begin_step_round(Step::Prepare, others, pause, host);
+        }
+    }
+
+    fn commit(&mut self, plan: CommitPlan, pause: Micros, host: &mut impl Host<B>) {
+        self.round_step = Step::Commit;
+        if self.probe_if_group_down(host) {
+            return;
+        }
+        self.renew_lease(host.now());
+        let mut call = B::from(self.step_prefix(Step::Commit));
+        let payload = plan.payloads.first().map_or(&[][..], |(_, body)| body);
+        call.add_bytes(&call_of([&bytes_of(&plan.writers)[..], &plan.commit_calls, payload]));
+        self.append_last_slot_arg(&mut call, self.transaction.home);
+        (self.phase, self.sent_at) = (Phase::TryingAtPrimary, host.now());
+        (self.trial_run.plan, self.in_flight) = (Some(plan), 1);
+        host.send(pause, self.transaction.home, call);
+    }
+}

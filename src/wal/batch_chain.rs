@@ -1,0 +1,444 @@
+//! Replays a chain of batches linked by their header checksums.
+//!
+//! Recovery may find several chains: the log itself, batches that an earlier process wrote after a torn write, and
+//! remains of partly overwritten segments. It replays each separately, and picks the log at the end.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::collections::{VecMap, VecSet};
+use sunstar_base::{GroupId, Index};
+
+use super::batch::{Batch, BatchHeader};
+use super::damage::{self, Damage, LossId};
+use super::log::WriteHead;
+use super::planted::{PlantedBug, is_planted};
+use super::read_span::Extent;
+use super::record::{GroupRecord, Record};
+use super::rewrites::RewrittenEntries;
+use super::segment::SegmentHeader;
+use super::segment_index::SegmentIndex;
+use super::{
+    BLOCK, BatchNumber, EntryRecord, LogError, LossRecord, PayloadBudget, RecoveredGroup, SegmentId,
+};
+
+/// A sequence of batches linked by their header checksums, and the state replayed from them.
+#[derive(Debug, Default)]
+pub(super) struct BatchChain {
+    /// The chain's segments, and the groups that need them.
+    pub(super) segment_index: SegmentIndex,
+    /// The replayed state of each group, excluding rewritten entries.
+    groups: BTreeMap<GroupId, RecoveredGroup>,
+    payload_budget: PayloadBudget,
+    /// The groups whose entries are currently ignored, because earlier entries are lost.
+    group_losses: VecMap<GroupId, GroupLoss>,
+    /// The losses that each group's `LossRecord`s already account for.
+    known_losses: VecMap<GroupId, VecSet<LossId>>,
+    pub(super) damage: Vec<Damage>,
+    /// Whether batches with unknown contents are lost, so that any group may have lost data.
+    pub(super) has_unknown_loss: bool,
+    /// The position of the batch after the chain's end, if that batch was fully written and then damaged.
+    pub(super) damaged_successor: Option<(SegmentId, u64)>,
+    rewritten_entries: VecMap<GroupId, RewrittenEntries>,
+    /// Each group's last entry in the segments before the log's start. Those segments are about to be overwritten, so
+    /// their entries must be dropped. Otherwise a replica that lost its snapshot would rely on them.
+    pub(super) released_upto: VecMap<GroupId, Index>,
+    pub(super) last_batch: BatchNumber,
+    pub(super) last_crc: u32,
+    /// The process run that wrote the last batch.
+    process_run: u32,
+    /// The last batch that contains records.
+    pub(super) last_data_batch: BatchNumber,
+    pub(super) write_head: Option<WriteHead>,
+    /// The entries of the damaged batch that follows the chain, if known.
+    pub(super) damaged_entries: Vec<(GroupId, Index)>,
+    pub(super) batch_count: u64,
+    pub(super) replayed_bytes: u64,
+    /// The error that disqualifies this batch chain from being the log, despite valid checksums.
+    pub(super) replay_error: Option<LogError>,
+}
+
+/// The results of the first recovery pass, which the second pass needs to read past damage in the log.
+pub(super) struct SalvageBounds {
+    pub(super) durable_upto: BatchNumber,
+    /// The first batch and the process run of each segment newer than the one being read.
+    pub(super) later_segments: Vec<(BatchNumber, u32)>,
+}
+
+impl SalvageBounds {
+    /// Whether a later process run started a segment at or before this batch's number, and so discarded the batch as
+    /// torn or damaged.
+    fn is_superseded(&self, header: &BatchHeader) -> bool {
+        self.later_segments
+            .iter()
+            .any(|&(first, run)| first <= header.number && run > header.process_run)
+    }
+}
+
+/// A loss that makes recovery ignore a group's later entries.
+#[derive(Clone, Copy, Debug)]
+enum GroupLoss {
+    /// The entry at this index is lost. Replay resumes with a new entry at or before this index.
+    LostEntry(Index),
+    /// Unknown records, which may have replaced entries, are lost. Replay resumes at a record that gives a resume index.
+    UnknownRecords,
+}
+
+impl BatchChain {
+    pub(super) fn new(payload_budget: PayloadBudget) -> Self {
+        Self { payload_budget, ..Self::default() }
+    }
+
+    pub(super) fn is_followed_by(&self, header: &BatchHeader) -> bool {
+        header.number == self.last_batch.next()
+            && (header.prev_crc == self.last_crc || is_planted(PlantedBug::ChainUnchecked))
+            && header.process_run >= self.process_run
+    }
+
+    pub(super) fn contains(&self, segment: SegmentId) -> bool {
+        self.segment_index.segments.iter().any(|held| held.id == segment)
+    }
+
+    /// Replays a segment until the checksum chain breaks, calling `seen` for each batch. The segment's first batch must
+    /// be intact, and must continue or start this chain.
+    pub(super) fn replay_segment(
+        &mut self,
+        segment: SegmentId,
+        header: &SegmentHeader,
+        bytes: &[u8],
+        mut seen: impl FnMut(&Batch<'_>),
+    ) {
+        self.segment_index.begin_segment(segment, header.first_batch, header.salt);
+        let salt = header.salt;
+        let mut offset = BLOCK;
+        loop {
+            self.write_head = Some(WriteHead { segment, salt, offset: offset as u64 });
+            self.damaged_entries.clear();
+            let Some(batch) = Batch::parse(&bytes[offset..], salt) else { break };
+            if self.batch_count > 0 && !self.is_followed_by(&batch.header) {
+                break;
+            }
+            if !batch.payload_is_intact() {
+                self.damaged_entries = batch.entries();
+                break;
+            }
+            if let Err(reason) = self.replay_batch(offset as u64, &batch, true) {
+                let batch = batch.header.number;
+                self.replay_error = Some(LogError::InvalidBatch { segment, batch, reason });
+                break;
+            }
+            seen(&batch);
+            offset += batch.disk_bytes();
+        }
+        self.damaged_successor = None;
+        self.detect_damaged_successor(segment, salt, bytes, offset);
+    }
+
+    /// Records `offset` as damaged if the chain's next batch was fully written there and corrupted afterwards.
+    pub(super) fn detect_damaged_successor(
+        &mut self,
+        segment: SegmentId,
+        salt: u64,
+        bytes: &[u8],
+        offset: usize,
+    ) {
+        let rest = bytes.get(offset..).unwrap_or_default();
+        if self.batch_count > 0
+            && damage::is_batch_damaged(rest, salt, self.last_batch.next(), self.last_crc)
+        {
+            self.damaged_successor = Some((segment, offset as u64));
+        }
+    }
+
+    /// Replays a segment of a damaged log. Records unreadable durable batches as lost, and continues after them.
+    pub(super) fn salvage_segment(
+        &mut self,
+        segment: SegmentId,
+        header: &SegmentHeader,
+        bytes: &[u8],
+        bounds: &SalvageBounds,
+    ) {
+        let (salt, upto) = (header.salt, bounds.durable_upto);
+        let (mut offset, mut suspect) = (BLOCK, None);
+        let mut started = false;
+        while offset < bytes.len() && self.replay_error.is_none() {
+            let batch = Batch::parse(&bytes[offset..], salt);
+            let Some(batch) = batch.filter(|batch| self.can_salvage(batch, bounds)) else {
+                suspect.get_or_insert(offset);
+                offset += BLOCK;
+                continue;
+            };
+            if !std::mem::replace(&mut started, true) {
+                self.segment_index.begin_segment(segment, header.first_batch, salt);
+                if batch.header.number != header.first_batch || !batch.payload_is_intact() {
+                    self.segment_index.mark_preamble_damaged();
+                }
+            }
+            let (number, before) = (batch.header.number, suspect.take().unwrap_or(offset));
+            if self.batch_count > 0 && number > self.last_batch.next() {
+                self.mark_batches_lost(segment, before as u64, number.0 - 1);
+            }
+            if let Err(reason) = self.salvage_batch(segment, offset, &batch, upto) {
+                self.replay_error = Some(LogError::InvalidBatch { segment, batch: number, reason });
+            }
+            offset += batch.disk_bytes();
+            self.write_head = Some(WriteHead { segment, salt, offset: offset as u64 });
+            self.damaged_successor = None;
+            self.detect_damaged_successor(segment, salt, bytes, offset);
+        }
+    }
+
+    /// Whether `batch` continues a damaged log, either directly or after lost batches.
+    fn can_salvage(&self, batch: &Batch<'_>, bounds: &SalvageBounds) -> bool {
+        let (header, upto) = (&batch.header, bounds.durable_upto);
+        let follows = self.batch_count == 0 || self.is_followed_by(header);
+        let behind = header.number > self.last_batch.next() && header.number <= upto.next();
+        let readable = header.number <= upto || batch.payload_is_intact();
+        let counts = readable && !bounds.is_superseded(header);
+        counts && (follows || behind && header.process_run >= self.process_run)
+    }
+
+    fn salvage_batch(
+        &mut self,
+        segment: SegmentId,
+        offset: usize,
+        batch: &Batch<'_>,
+        upto: BatchNumber,
+    ) -> Result<(), String> {
+        let at = offset as u64;
+        if batch.payload_is_intact() {
+            return self.replay_batch(at, batch, batch.header.number <= upto);
+        }
+        let number = batch.header.number;
+        let lost_entries = Some(batch.entries());
+        let damage =
+            Damage { segment, offset: at, first_batch: number, last_batch: number, lost_entries };
+        self.damage.push(damage);
+        self.record_extent(at, batch)?;
+        for descriptor in batch.descriptors() {
+            if let Some(index) = descriptor.entry_index() {
+                self.mark_entry_lost(descriptor.group(), index, descriptor.is_copy());
+                continue;
+            }
+            let record = descriptor.record(&[]).ok_or("a record of unknown kind")?;
+            self.replay_record(number, record, true)?;
+        }
+        self.advance_past_batch(batch);
+        Ok(())
+    }
+
+    /// Records the batches up to `last_batch` as lost. Their contents are unknown, so every group is affected.
+    pub(super) fn mark_batches_lost(&mut self, segment: SegmentId, offset: u64, last_batch: u64) {
+        let (first_batch, last_batch) = (self.last_batch.next(), BatchNumber(last_batch));
+        self.damage.push(Damage { segment, offset, first_batch, last_batch, lost_entries: None });
+        self.has_unknown_loss = true;
+        for (&group, recovered) in &mut self.groups {
+            self.group_losses.insert(group, GroupLoss::UnknownRecords);
+            recovered.entries_lost = true;
+            recovered.votes_lost = true;
+        }
+    }
+
+    /// Records the loss of one entry, or of a copy of it.
+    fn mark_entry_lost(&mut self, group: GroupId, index: Index, copy: bool) {
+        if copy {
+            self.group_or_insert(group);
+            if !self.segment_index.is_entry_dropped(group, index) {
+                self.rewritten_entries.entry(group).or_default().add_damaged(index);
+            }
+            return;
+        }
+        self.group_or_insert(group).entries_lost = true;
+        match self.group_losses.get(&group) {
+            Some(GroupLoss::UnknownRecords) => return,
+            Some(GroupLoss::LostEntry(first)) if *first <= index => return,
+            _ => _ = self.group_losses.insert(group, GroupLoss::LostEntry(index)),
+        }
+        self.truncate_after(group, index.previous());
+    }
+
+    fn truncate_after(&mut self, group: GroupId, index: Index) {
+        self.segment_index.truncate_after(group, index);
+        self.rewritten_entries.entry(group).or_default().truncate_from(index.next());
+        let entries = &mut self.group_or_insert(group).entries;
+        entries.truncate(entries.partition_point(|entry| entry.index <= index));
+    }
+
+    fn group_or_insert(&mut self, group: GroupId) -> &mut RecoveredGroup {
+        let lost = self.has_unknown_loss;
+        if lost && !self.groups.contains_key(&group) {
+            self.group_losses.insert(group, GroupLoss::UnknownRecords);
+        }
+        self.groups.entry(group).or_insert_with(|| RecoveredGroup {
+            entries_lost: lost,
+            votes_lost: lost,
+            ..RecoveredGroup::default()
+        })
+    }
+
+    fn replay_batch(
+        &mut self,
+        offset: u64,
+        batch: &Batch<'_>,
+        durable: bool,
+    ) -> Result<(), String> {
+        let number = batch.header.number;
+        self.record_extent(offset, batch)?;
+        for record in batch.records() {
+            self.replay_record(number, record?, durable)?;
+        }
+        self.advance_past_batch(batch);
+        Ok(())
+    }
+
+    /// Records the batch's position. Its number was read from disk, so it is validated against the segment first.
+    fn record_extent(&mut self, offset: u64, batch: &Batch<'_>) -> Result<(), String> {
+        let number = batch.header.number;
+        if !self.segment_index.batch_number_fits(number) {
+            return Err("its number is none of its segment".to_owned());
+        }
+        self.segment_index.record_extent(number, Extent { offset, bytes: batch.disk_bytes() });
+        Ok(())
+    }
+
+    /// Replays one record unless an earlier loss voids it. `durable` is whether it is known to have been durable.
+    fn replay_record(
+        &mut self,
+        batch: BatchNumber,
+        record: GroupRecord,
+        durable: bool,
+    ) -> Result<(), String> {
+        self.group_or_insert(record.group);
+        if let Record::DataLoss(_, loss) = &record.record {
+            self.known_losses.entry(record.group).or_default().insert(*loss);
+        }
+        if !self.admit_record(&record) {
+            return Ok(());
+        }
+        if self.segment_index.apply_record(batch, &record).map_err(|gap| gap.to_string())? {
+            self.apply_record(record, durable);
+        }
+        Ok(())
+    }
+
+    /// Whether the group's `LossRecord`s account for all damage to the group found so far.
+    fn all_losses_logged(&self, group: GroupId) -> bool {
+        let known = |damage: &Damage| {
+            self.known_losses.get(&group).is_some_and(|known| known.contains(&damage.loss_id()))
+        };
+        self.damage.iter().filter(|damage| damage.may_affect(group)).all(known)
+    }
+
+    /// Returns whether a record can be replayed despite earlier losses. Clears the group's loss if the record repairs it.
+    fn admit_record(&mut self, written: &GroupRecord) -> bool {
+        let group = written.group;
+        let hole = self.group_losses.get(&group).filter(|_| !is_planted(PlantedBug::HolesIgnored));
+        let Some(&hole) = hole else { return true };
+        let closes = match (&written.record, hole) {
+            (Record::Entry(entry), GroupLoss::LostEntry(index)) if entry.index <= index => true,
+            (Record::EntryCopy(entry), GroupLoss::LostEntry(index)) if entry.index < index => false,
+            (Record::Entry(_) | Record::EntryCopy(_), _) => return false,
+            (Record::DataLoss(loss_record, _), GroupLoss::LostEntry(index)) => {
+                loss_record.resume_after < index
+            }
+            (Record::DataLoss(loss_record, _), GroupLoss::UnknownRecords) => {
+                loss_record.resume_after < Index(u64::MAX) && self.all_losses_logged(group)
+            }
+            (Record::Reset(_) | Record::Retired, _) => true,
+            (Record::HardState(_) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
+        };
+        if closes {
+            self.group_losses.remove(&group);
+            self.group_or_insert(group).entries_lost = false;
+        }
+        true
+    }
+
+    fn advance_past_batch(&mut self, batch: &Batch<'_>) {
+        let number = batch.header.number;
+        self.last_batch = number;
+        self.last_crc = batch.crc;
+        self.process_run = batch.header.process_run;
+        if !batch.is_empty() {
+            self.last_data_batch = self.last_batch;
+        }
+        self.batch_count += 1;
+        self.replayed_bytes += batch.disk_bytes() as u64;
+    }
+
+    fn apply_record(&mut self, mut record: GroupRecord, durable: bool) {
+        if let Record::Entry(entry) | Record::EntryCopy(entry) = &mut record.record {
+            self.payload_budget.charge_entry(entry);
+        }
+        let known =
+            matches!(record.record, Record::DataLoss(..)) && self.all_losses_logged(record.group);
+        let group = self.groups.entry(record.group).or_default();
+        let copies = self.rewritten_entries.entry(record.group).or_default();
+        match record.record {
+            Record::Entry(entry) => {
+                copies.truncate_from(entry.index);
+                append_entry(&mut group.entries, entry);
+            }
+            Record::EntryCopy(entry) if is_planted(PlantedBug::CopyReplaces) => {
+                append_entry(&mut group.entries, entry);
+            }
+            Record::EntryCopy(entry) => copies.add(entry),
+            Record::HardState(state) => {
+                group.hard_state = Some(state);
+                group.votes_lost &= !durable;
+            }
+            // A repeated reset reaches this point only if the original reset record is missing.
+            Record::RepeatedReset(mark) | Record::Reset(mark) => {
+                group.last_reset = Some(mark);
+                group.retired = false;
+                if !is_planted(PlantedBug::ResetForgotten) {
+                    group.entries.clear();
+                }
+                *copies = RewrittenEntries::default();
+            }
+            Record::Retired => {
+                group.last_reset = None;
+                group.retired = true;
+                group.data_loss = LossRecord::for_retired_group(group.data_loss);
+                group.entries.clear();
+                *copies = RewrittenEntries::default();
+            }
+            Record::DataLoss(loss, _) => {
+                group.data_loss = Some(loss);
+                if loss.resume_after < Index(u64::MAX) {
+                    if known {
+                        // The data-loss record accounts for all of the group's earlier losses.
+                        (group.entries_lost, group.votes_lost) = (false, false);
+                        copies.forget_damage();
+                    }
+                    group.last_reset.take_if(|mark| mark.index > loss.resume_after);
+                    let kept = |entry: &EntryRecord| entry.index <= loss.resume_after;
+                    group.entries.truncate(group.entries.partition_point(kept));
+                    copies.truncate_from(loss.resume_after.next());
+                }
+            }
+            Record::LossRepaired => group.data_loss = None,
+        }
+    }
+
+    /// Takes the replayed state of each group, with rewritten entries merged in.
+    pub(super) fn take_groups(&mut self) -> BTreeMap<GroupId, RecoveredGroup> {
+        let copies = std::mem::take(&mut self.rewritten_entries).into_iter();
+        for (group, copies) in copies.filter(|_| !is_planted(PlantedBug::CopiesForgotten)) {
+            let recovered = self.groups.entry(group).or_default();
+            recovered.entries_lost |= copies.prepend_to(&mut recovered.entries);
+        }
+        for (group, last) in std::mem::take(&mut self.released_upto) {
+            let entries = &mut self.groups.entry(group).or_default().entries;
+            entries.drain(..entries.partition_point(|entry| entry.index <= last));
+        }
+        std::mem::take(&mut self.groups)
+    }
+}
+
+/// Appends `entry`, replacing all entries from its index on.
+fn append_entry(entries: &mut Vec<EntryRecord>, entry: EntryRecord) {
+    let first = entries.first().map_or(entry.index, |first| first.index);
+    let keep = entry.index.0.saturating_sub(first.0);
+    entries.truncate(usize::try_from(keep).expect("an index within memory"));
+    entries.push(entry);
+}

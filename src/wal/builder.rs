@@ -1,0 +1,125 @@
+//! Builds a new log from recovered groups, to change the number of cores or the segment size.
+//!
+//! ```text
+//!   RecoveredLog::groups of any logs ──▶ LogBuilder ──▶ create, write, write, … ──▶ RecoveredLog::groups
+//! ```
+//! The new log has everything that the old ones have of the groups given to it, whether snapshots cover it or not:
+//! recovery yields the same state from both. Resets are written as *repeated* resets, as in a preamble, because a
+//! snapshot may cover a gap between a reset and the first entry.
+//!
+//! The new logs take effect only once the caller has synced every file and durably switched to them. So batches claim
+//! all before them to be durable, and an empty batch ends the log, so that damage is never mistaken for a torn write.
+
+use std::collections::VecDeque;
+
+use sunstar_base::{GroupId, Index};
+
+use super::damage::LossId;
+use super::record::{GroupRecord, Record};
+use super::{BATCH_BYTES_MAX, Log, LogConfig, LossRecord, RecoveredGroup, SegmentId, SegmentWrite};
+
+/// An I/O operation that a [`LogBuilder`] needs. Steps must be performed in order.
+#[derive(Debug, PartialEq, Eq)]
+pub enum BuildStep {
+    /// Create the segment's file, full of zeros.
+    Create(SegmentId),
+    /// Write to a segment. The write need not be durable until the log is complete.
+    Write(SegmentWrite),
+}
+
+/// Writes recovered groups into a new log, as a sequence of [`BuildStep`]s.
+#[derive(Debug)]
+pub struct LogBuilder<I> {
+    log: Log,
+    /// The groups that are not staged yet.
+    groups: I,
+    /// The current group's records that are not staged yet.
+    records: VecDeque<GroupRecord>,
+    /// The steps not yet returned to the caller.
+    steps: VecDeque<BuildStep>,
+    /// A reusable buffer for the log's writes. Empty between steps.
+    write_buffer: Vec<SegmentWrite>,
+}
+
+impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
+    /// Starts a log for `groups`, which must be distinct. Without groups, no segment is created.
+    ///
+    /// # Panics
+    /// If the configuration breaks the rules its fields state, or an entry fits no segment.
+    pub fn new(config: LogConfig, groups: impl IntoIterator<IntoIter = I>) -> Self {
+        Self {
+            log: Log::new(config),
+            groups: groups.into_iter(),
+            records: VecDeque::new(),
+            steps: VecDeque::new(),
+            write_buffer: Vec::new(),
+        }
+    }
+
+    /// Stages enough records for one batch. Returns false if no records are left.
+    fn stage(&mut self) -> bool {
+        while self.log.staged_bytes() < BATCH_BYTES_MAX {
+            if let Some(record) = self.records.pop_front() {
+                self.log.stage(record.group, record.record);
+            } else if let Some((group, found)) = self.groups.next() {
+                self.records
+                    .extend(records_to_rebuild(found).map(|record| GroupRecord { group, record }));
+            } else {
+                break;
+            }
+        }
+        self.log.has_staged()
+    }
+
+    /// Seals the staged records as a batch, or requests the segment needed for that.
+    fn seal(&mut self) {
+        if self.log.seal_batch(&mut self.write_buffer).is_none() {
+            let mut wanted = Vec::new();
+            self.log.segments_to_create(&mut wanted);
+            assert!(!wanted.is_empty(), "what is staged fits a segment, and none is there");
+            for segment in wanted {
+                self.steps.push_back(BuildStep::Create(segment));
+                self.log.segment_ready(segment);
+            }
+        }
+        self.queue_writes();
+    }
+
+    /// Queues the writes as steps and marks them complete, because the caller performs steps in order.
+    fn queue_writes(&mut self) {
+        for write in self.write_buffer.drain(..) {
+            self.log.write_completed(write.id);
+            self.steps.push_back(BuildStep::Write(write));
+        }
+    }
+}
+
+impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
+    type Item = BuildStep;
+
+    fn next(&mut self) -> Option<BuildStep> {
+        while self.steps.is_empty() {
+            if self.stage() {
+                self.seal();
+            } else if self.log.seal_closing_batch(&mut self.write_buffer).is_some() {
+                self.queue_writes();
+            } else {
+                return None;
+            }
+        }
+        self.steps.pop_front()
+    }
+}
+
+/// Returns records whose replay reproduces `found`.
+fn records_to_rebuild(found: RecoveredGroup) -> impl Iterator<Item = Record> {
+    let kind = found.loss_kind();
+    let RecoveredGroup { hard_state, last_reset, retired, entries, .. } = found;
+    let loss = kind.map(|kind| LossRecord { kind, resume_after: Index(u64::MAX) });
+    let loss = loss.map(|loss| Record::DataLoss(loss, LossId::NONE));
+    let state = hard_state.map(Record::HardState).into_iter();
+    let reset = last_reset.map(Record::RepeatedReset).into_iter();
+    let retired = retired.then_some(Record::Retired).into_iter();
+    let entries = entries.into_iter().map(Record::Entry);
+    state.chain(reset).chain(retired).chain(entries).chain(loss)
+}

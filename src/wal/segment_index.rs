@@ -1,0 +1,539 @@
+//! Tracks each group's records in the log, and the segments that those records pin.
+//!
+//! The writer and recovery share this code, so a restart rebuilds the same state.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use sunstar_base::collections::{ColdSort, VecMap};
+use sunstar_base::{GroupId, Index};
+
+use super::damage::LossId;
+use super::locations::{EntryLocations, EntryRun};
+use super::planted::{PlantedBug, is_planted};
+use super::read_span::{BatchExtents, Extent, ReadSpan};
+use super::record::{GroupRecord, Record};
+use super::{BatchNumber, HardStateRecord, LossRecord, SegmentId, SnapshotMark};
+
+/// The in-memory index of a log: its segments, per-group state and entry locations.
+#[derive(Debug, Default)]
+pub(super) struct SegmentIndex {
+    /// Segments in use, oldest first. The last is the one being written.
+    pub(super) segments: VecDeque<Segment>,
+    /// Every group ever seen in the log.
+    pub(super) groups: VecMap<GroupId, GroupState>,
+    /// The location of each group's entries in live segments, needed or not, except for replaced and dropped ones.
+    locations: VecMap<GroupId, EntryLocations>,
+    /// The oldest batch to keep readable. Its segment and all later ones are retained even if snapshots cover them.
+    retain_from_batch: Option<BatchNumber>,
+}
+
+/// A segment in use.
+#[derive(Debug)]
+pub(super) struct Segment {
+    pub(super) id: SegmentId,
+    /// The number of the segment's first batch (its preamble).
+    pub(super) first_batch: BatchNumber,
+    /// Whether the preamble is damaged. The log cannot start with such a segment, so it is released together with its
+    /// predecessor.
+    preamble_damaged: bool,
+    salt: u64,
+    /// The positions of the segment's batches that contain entries.
+    extents: BatchExtents,
+    /// The groups that still need this segment. Grows only in the last segment.
+    group_pins: VecMap<GroupId, SegmentPin>,
+    /// The last batch issued when the segment was first seen unpinned. That batch may contain the record that freed the
+    /// segment, so the segment stays until the batch is durable.
+    unpinned_since: Option<BatchNumber>,
+    /// The number of reads in flight. The segment is not released until they complete.
+    reads_in_flight: u32,
+}
+
+/// The entries for which one group still needs a segment.
+#[derive(Clone, Copy, Debug, Default)]
+struct SegmentPin {
+    /// The group's last entry in the segment that is not replaced, rewritten or covered by a snapshot.
+    last: Index,
+    /// The size of the entries that were needed when written: an upper bound on the cost of rewriting them.
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct GroupState {
+    pub(super) hard_state: Option<HardStateRecord>,
+    /// The snapshot position at which the group's log was last reset.
+    pub(super) last_reset: Option<SnapshotMark>,
+    /// Whether the group has left this node, so that only its hard state still matters.
+    retired: bool,
+    /// The kind of data that the group's replica may have lost.
+    pub(super) data_loss: Option<LossRecord>,
+    /// The index of the group's last entry, if known. A new entry must follow it or replace an existing one.
+    last_index: Option<Index>,
+    /// The last index covered by a durable snapshot; advanced by `trim`. Cleared when the group retires, because its
+    /// snapshots are removed and its entries start anew if it returns.
+    snapshot_index: Index,
+}
+
+/// An entry that neither follows the group's last one nor replaces one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("entry {index} of {group} comes after entry {last}")]
+pub(super) struct IndexGap {
+    group: GroupId,
+    index: Index,
+    last: Index,
+}
+
+/// A group that needs the oldest segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PinningGroup {
+    /// The ID of the group that needs the segment.
+    pub group: GroupId,
+    /// The group's last needed entry in the oldest segment.
+    pub last: Index,
+    /// An upper bound on the bytes needed to rewrite the group's entries in the oldest segment.
+    pub bytes: usize,
+}
+
+impl GroupState {
+    /// Whether `mark` is already recorded as the group's latest log reset.
+    fn was_reset_at(&self, mark: SnapshotMark) -> bool {
+        !self.retired && self.last_reset == Some(mark)
+    }
+
+    /// Whether the entry at `index` has been dropped by a retirement, reset or truncation.
+    fn is_entry_dropped(&self, index: Index) -> bool {
+        self.retired
+            || self.last_reset.is_some_and(|mark| index <= mark.index)
+            || self.last_index.is_some_and(|last| index > last)
+    }
+}
+
+impl SegmentIndex {
+    /// Registers a new segment as the one being written.
+    pub(super) fn begin_segment(&mut self, id: SegmentId, first_batch: BatchNumber, salt: u64) {
+        self.segments.push_back(Segment {
+            id,
+            first_batch,
+            preamble_damaged: false,
+            salt,
+            extents: BatchExtents::default(),
+            group_pins: VecMap::new(),
+            unpinned_since: None,
+            reads_in_flight: 0,
+        });
+    }
+
+    pub(super) fn mark_preamble_damaged(&mut self) {
+        self.segments.back_mut().expect("a preamble lies in a segment").preamble_damaged = true;
+    }
+
+    /// Records the position of `batch` in the last segment.
+    pub(super) fn record_extent(&mut self, batch: BatchNumber, extent: Extent) {
+        let current = self.segments.back_mut().expect("a batch lies in a segment");
+        current.extents.push(current.first_batch, batch, extent);
+    }
+
+    /// Whether the last segment can contain `batch`: the distance from its first batch must fit 32 bits.
+    pub(super) fn batch_number_fits(&self, batch: BatchNumber) -> bool {
+        let first = self.segments.back().map_or(0, |segment| segment.first_batch.0);
+        batch.0.checked_sub(first).is_some_and(|offset| u32::try_from(offset).is_ok())
+    }
+
+    /// Returns the oldest batch still needed. Earlier batches may be gone.
+    pub(super) fn log_start(&self) -> BatchNumber {
+        self.segments.front().expect("a batch lies in a segment").first_batch
+    }
+
+    /// Applies a record of `batch`, in the last segment. Returns false if the record has no effect: a copy of an entry
+    /// that was dropped meanwhile, or a preamble's repetition of a reset that is already recorded.
+    ///
+    /// # Errors
+    /// If entries are missing before the record.
+    pub(super) fn apply_record(
+        &mut self,
+        batch: BatchNumber,
+        written: &GroupRecord,
+    ) -> Result<bool, IndexGap> {
+        let group = written.group;
+        let group_state = self.groups.entry(group).or_default();
+        match &written.record {
+            Record::Entry(entry) => {
+                let index = entry.index;
+                if let Some(last) = group_state.last_index
+                    && index > last.next()
+                {
+                    return Err(IndexGap { group, index, last });
+                }
+                // The group's last index is unknown if recovery found only rewritten entries, so assume a replacement.
+                let replaces =
+                    group_state.last_index.replace(index).is_none_or(|last| index <= last);
+                let is_needed = index > group_state.snapshot_index;
+                self.record_entry(group, batch, index, replaces);
+                if is_needed {
+                    self.pin_last_segment(group, index, written.length());
+                }
+            }
+            Record::EntryCopy(entry) if group_state.is_entry_dropped(entry.index) => {
+                return Ok(false);
+            }
+            Record::EntryCopy(entry) => {
+                self.record_copy(group, batch, entry.index, written.length());
+            }
+            Record::HardState(state) => group_state.hard_state = Some(*state),
+            Record::RepeatedReset(mark) if group_state.was_reset_at(*mark) => return Ok(false),
+            Record::RepeatedReset(mark) => {
+                // This reset was not seen before: the log starts here, or the original record and those after it were lost.
+                *group_state = GroupState {
+                    last_reset: Some(*mark),
+                    last_index: None,
+                    retired: false,
+                    ..*group_state
+                };
+                self.drop_entries(group);
+            }
+            Record::Reset(mark) => {
+                group_state.last_reset = Some(*mark);
+                group_state.last_index = Some(mark.index);
+                group_state.retired = false;
+                self.drop_entries(group);
+            }
+            Record::Retired => {
+                let (hard_state, data_loss) =
+                    (group_state.hard_state, LossRecord::for_retired_group(group_state.data_loss));
+                *group_state =
+                    GroupState { hard_state, data_loss, retired: true, ..GroupState::default() };
+                self.drop_entries(group);
+            }
+            Record::DataLoss(data_loss, _) => {
+                group_state.data_loss = Some(*data_loss);
+                group_state.last_reset.take_if(|mark| mark.index > data_loss.resume_after);
+                self.truncate_after(group, data_loss.resume_after);
+            }
+            Record::LossRepaired => group_state.data_loss = None,
+        }
+        Ok(true)
+    }
+
+    /// Whether the group has dropped its entry at `index`, so that a copy written now would be ignored.
+    pub(super) fn is_entry_dropped(&self, group: GroupId, index: Index) -> bool {
+        self.groups.get(&group).is_some_and(|state| state.is_entry_dropped(index))
+    }
+
+    pub(super) fn truncate_after(&mut self, group: GroupId, index: Index) {
+        let state = self.groups.entry(group).or_default();
+        if state.last_index.is_none_or(|last| last <= index) {
+            return;
+        }
+        state.last_index = Some(index);
+        if let Some(locations) = self.locations.get_mut(&group) {
+            locations.truncate_after(index);
+        }
+        (0..self.segments.len()).for_each(|at| self.recompute_pin(at, group, index.next()));
+    }
+
+    /// Records an entry's location. If `replaces`, the entry supersedes all entries from `index` on.
+    fn record_entry(&mut self, group: GroupId, batch: BatchNumber, index: Index, replaces: bool) {
+        self.locations.entry(group).or_default().append(index, batch);
+        if replaces {
+            (0..self.segments.len()).for_each(|at| self.recompute_pin(at, group, index));
+        }
+    }
+
+    fn record_copy(&mut self, group: GroupId, batch: BatchNumber, index: Index, bytes: usize) {
+        let before = self.locations.entry(group).or_default().relocate(index, batch);
+        if index > self.snapshot_index(group) {
+            self.pin_last_segment(group, index, bytes);
+        }
+        let Some(at) = before.map(|before| self.segment_of(before)) else { return };
+        // Recompute the old segment's pin only when its last needed entry moves, because no other entry affects the pin.
+        if self.segments[at].group_pins.get(&group).is_some_and(|pin| pin.last == index) {
+            self.recompute_pin(at, group, index);
+        }
+    }
+
+    /// Pins the last segment for the entry of `group` at `index`, which no snapshot covers.
+    fn pin_last_segment(&mut self, group: GroupId, index: Index, bytes: usize) {
+        let current = self.segments.back_mut().expect("an entry lies in a segment");
+        let pin = current.group_pins.entry(group).or_default();
+        pin.last = pin.last.max(index);
+        pin.bytes += bytes;
+    }
+
+    /// Recomputes the group's pin on segment `at`, after its entries from `from` on were dropped or moved.
+    fn recompute_pin(&mut self, at: usize, group: GroupId, from: Index) {
+        let (batches, trimmed) = (self.batch_range(at), self.snapshot_index(group));
+        let held = &mut self.segments[at].group_pins;
+        let Some(pin) = held.get_mut(&group).filter(|pin| pin.last >= from) else {
+            return;
+        };
+        match self.locations.get(&group).and_then(|places| places.last_within(batches, trimmed)) {
+            Some(last) => pin.last = last,
+            None => _ = held.remove(&group),
+        }
+    }
+
+    fn snapshot_index(&self, group: GroupId) -> Index {
+        self.groups.get(&group).map_or(Index::ZERO, |state| state.snapshot_index)
+    }
+
+    /// Returns the position in `segments` of the segment that contains `batch`.
+    fn segment_of(&self, batch: BatchNumber) -> usize {
+        self.segments.partition_point(|segment| segment.first_batch <= batch) - 1
+    }
+
+    fn batch_range(&self, at: usize) -> Range<BatchNumber> {
+        let next = self.segments.get(at + 1).map(|next| next.first_batch);
+        self.segments[at].first_batch..next.unwrap_or(BatchNumber(u64::MAX))
+    }
+
+    /// Records that a durable snapshot covers the entries of `group` up to `index`.
+    pub(super) fn trim(&mut self, group: GroupId, index: Index) {
+        let state = self.groups.entry(group).or_default();
+        if index > state.snapshot_index {
+            state.snapshot_index = index;
+            self.unpin_if(group, |last| last <= index);
+        }
+    }
+
+    /// Removes the state of groups that have left this node.
+    pub(super) fn forget_retired_groups(&mut self) {
+        self.groups.retain(|_, state| !state.retired);
+    }
+
+    fn drop_entries(&mut self, group: GroupId) {
+        self.unpin_if(group, |_| true);
+        self.locations.remove(&group);
+    }
+
+    /// Removes the group's pin from each segment whose last needed entry satisfies `is_free`.
+    fn unpin_if(&mut self, group: GroupId, is_free: impl Fn(Index) -> bool) {
+        for segment in &mut self.segments {
+            if segment.group_pins.get(&group).is_some_and(|pin| is_free(pin.last)) {
+                segment.group_pins.remove(&group);
+            }
+        }
+    }
+
+    /// Returns how many segments must be released together: the oldest, and its successors with damaged preambles.
+    fn segments_released_together(&self) -> usize {
+        1 + self.segments.iter().skip(1).take_while(|segment| segment.preamble_damaged).count()
+    }
+
+    /// Returns the first pinned segment among those to be released next, or the oldest segment if none is pinned. Never
+    /// returns the segment being written.
+    pub(super) fn oldest_segment(&self) -> Option<&Segment> {
+        self.position_of_oldest().map(|at| &self.segments[at])
+    }
+
+    fn position_of_oldest(&self) -> Option<usize> {
+        let mut next = self.segments.iter().take(self.segments_released_together());
+        let at = next.position(|segment| !segment.group_pins.is_empty()).unwrap_or_default();
+        (at + 1 < self.segments.len()).then_some(at)
+    }
+
+    /// Retains each group's entries from the given index on, replacing earlier requests. `next` is the next batch.
+    pub(super) fn retain_entries(
+        &mut self,
+        needs: impl Iterator<Item = (GroupId, Index)>,
+        next: BatchNumber,
+    ) {
+        let batch = |(group, from)| self.locations.get(&group)?.first_batch_from(from);
+        self.retain_from_batch = needs.map(|need| batch(need).unwrap_or(next)).min();
+    }
+
+    /// Returns how many of the newest segments `retain_entries` keeps in use.
+    pub(super) fn retained_segments(&self) -> usize {
+        let from = self.retain_from_batch.filter(|_| !self.segments.is_empty());
+        from.map_or(0, |batch| self.segments.len() - self.segment_of(batch))
+    }
+
+    /// Removes and returns the oldest segment, if no group needs it and the records that freed it are durable.
+    pub(super) fn pop_free_segment(
+        &mut self,
+        issued: BatchNumber,
+        durable: BatchNumber,
+    ) -> Option<SegmentId> {
+        let together = self.segments_released_together();
+        if self.segments.len() < together + self.retained_segments().max(1) {
+            return None;
+        }
+        for segment in self.segments.iter_mut().take(together) {
+            if !segment.group_pins.is_empty() || segment.reads_in_flight > 0 {
+                return None;
+            }
+            let since = *segment.unpinned_since.get_or_insert(issued);
+            if since > durable && !is_planted(PlantedBug::GivenUpTooSoon) {
+                return None;
+            }
+        }
+        let released = self.segments.pop_front().map(|oldest| oldest.id);
+        self.prune_locations();
+        released
+    }
+
+    /// Drops the segments before `first`, where recovery found the log to start. Returns each group's last entry that
+    /// was stored only in the dropped segments.
+    pub(super) fn drop_segments_before(&mut self, first: SegmentId) -> VecMap<GroupId, Index> {
+        while self.segments.pop_front_if(|oldest| oldest.id != first).is_some() {}
+        let before = BatchNumber(0)..self.log_start();
+        let last = |(&group, locations): (&GroupId, &EntryLocations)| {
+            Some((group, locations.last_within(before.clone(), Index::ZERO)?))
+        };
+        let released = self.locations.iter().filter_map(last).collect();
+        self.prune_locations();
+        released
+    }
+
+    /// Forgets the entry locations in released segments.
+    fn prune_locations(&mut self) {
+        let Some(start) = self.segments.front().map(|oldest| oldest.first_batch) else { return };
+        self.locations.values_mut().for_each(|locations| locations.forget_before(start));
+    }
+
+    /// The first entry of `group` that is still in a segment.
+    pub(super) fn first_stored_index(&self, group: GroupId) -> Option<Index> {
+        self.locations.get(&group)?.first_index()
+    }
+
+    /// Locates the entries of `group` from `from` on, for one read of batches up to `durable`. The read spans at most
+    /// `bytes_max`, but at least one batch. Returns `None` if the first entry is not stored.
+    pub(super) fn locate_entries(
+        &self,
+        group: GroupId,
+        from: Index,
+        durable: BatchNumber,
+        bytes_max: usize,
+    ) -> Option<ReadSpan> {
+        let mut runs =
+            self.locations.get(&group)?.runs_from(from).take_while(|run| run.batch <= durable);
+        let first = runs.next().filter(|run| run.first_index == from)?;
+        let (segment, extent) = self.batch_extent(first.batch);
+        let mut span = ReadSpan::new(segment.id, segment.salt, extent, (group, first));
+        for run in runs {
+            let (segment, extent) = self.batch_extent(run.batch);
+            let follows = run.first_index == span.last_index().next();
+            if !follows || !span.extend(segment.id, extent, (group, run), bytes_max) {
+                break;
+            }
+        }
+        Some(span)
+    }
+
+    /// Like [`Self::locate_entries`], for the group whose wanted entry is earliest in the log. Also includes other groups'
+    /// wanted entries within the same `bytes_max`.
+    pub(super) fn locate_for_groups(
+        &self,
+        wanted: &[(GroupId, Index)],
+        durable: BatchNumber,
+        bytes_max: usize,
+    ) -> Option<ReadSpan> {
+        let runs_of = |&(group, from): &(GroupId, Index)| {
+            let runs =
+                self.locations.get(&group).into_iter().flat_map(move |it| it.runs_from(from));
+            // Stop if batch numbers decrease: reads go forwards, but a rewritten entry is stored after its successors.
+            runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
+                let follows = run.first_index == *next && (*batch..=durable).contains(&run.batch);
+                (*next, *batch) = (run.last().next(), run.batch);
+                follows.then_some((group, run))
+            })
+        };
+        let first = wanted.iter().filter_map(|it| runs_of(it).next()).map(|it| it.1.batch).min()?;
+        let (segment, begin) = self.batch_extent(first);
+        let is_near = |(_, run): &(GroupId, EntryRun)| {
+            let (run_segment, extent) = self.batch_extent(run.batch);
+            run_segment.id == segment.id && extent.offset - begin.offset <= bytes_max as u64
+        };
+        let mut runs: Vec<_> =
+            wanted.iter().flat_map(|it| runs_of(it).take_while(is_near)).collect();
+        runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first_index));
+        let mut span = ReadSpan::new(segment.id, segment.salt, begin, runs[0]);
+        for &(group, run) in &runs[1..] {
+            if !span.extend(segment.id, self.batch_extent(run.batch).1, (group, run), bytes_max) {
+                break;
+            }
+        }
+        Some(span)
+    }
+
+    /// Returns the approximate log bytes from the group's entry at `from` to the end, or `None` if it is not stored.
+    pub(super) fn bytes_from_entry(&self, group: GroupId, from: Index) -> Option<u64> {
+        let first = self.locations.get(&group)?.runs_from(from).next()?;
+        let (_, extent) = self.batch_extent(first.batch);
+        let segments = self.segments.range(self.segment_of(first.batch)..);
+        let ends: u64 = segments.map(|segment| segment.extents.end_offset()).sum();
+        Some(ends.saturating_sub(extent.offset))
+    }
+
+    /// Returns the segment and position of a batch that contains entries.
+    fn batch_extent(&self, batch: BatchNumber) -> (&Segment, Extent) {
+        let segment = &self.segments[self.segment_of(batch)];
+        let extent = segment.extents.find(segment.first_batch, batch);
+        (segment, extent.unwrap_or_else(|| panic!("batch {batch} was not placed")))
+    }
+
+    /// Adds `change` to the segment's count of reads in flight.
+    ///
+    /// # Panics
+    /// If the segment is not in use.
+    pub(super) fn adjust_read_count(&mut self, segment: SegmentId, change: i32) {
+        let found = self.segments.iter_mut().find(|found| found.id == segment);
+        let readers = &mut found.expect("a segment that is read stays in use").reads_in_flight;
+        *readers = readers.checked_add_signed(change).expect("as many ends as beginnings");
+    }
+
+    /// Appends the groups that need the oldest segment, ordered by id.
+    pub(super) fn groups_pinning_oldest(&self, out: &mut Vec<PinningGroup>) {
+        let held = self.oldest_segment().into_iter().flat_map(|oldest| &oldest.group_pins);
+        out.extend(held.map(|(&group, &SegmentPin { last, bytes })| PinningGroup {
+            group,
+            last,
+            bytes,
+        }));
+    }
+
+    /// Locates entries that pin the oldest segment, from batch `from` on, for one read of at most `bytes_max` but at
+    /// least one batch. Returns `None` if there are none.
+    pub(super) fn locate_rewrites(&self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
+        let at = self.position_of_oldest()?;
+        let oldest = &self.segments[at];
+        let mut batches = self.batch_range(at);
+        batches.start = batches.start.max(from);
+        let mut needed = VecMap::new();
+        for &group in oldest.group_pins.keys() {
+            let Some(locations) = self.locations.get(&group) else { continue };
+            let runs = locations.runs_from(self.snapshot_index(group).next());
+            let in_segment = runs.filter(|run| batches.contains(&run.batch));
+            needed.extend(in_segment.map(|run| ((run.batch, group, run.first_index), run)));
+        }
+        let extent = |batch| oldest.extents.find(oldest.first_batch, batch).expect("was placed");
+        let mut needed = needed.into_iter().map(|((batch, group, _), run)| (batch, (group, run)));
+        let (batch, first) = needed.next()?;
+        let mut span = ReadSpan::new(oldest.id, oldest.salt, extent(batch), first);
+        for (batch, more) in needed {
+            if !span.extend(oldest.id, extent(batch), more, bytes_max) {
+                break;
+            }
+        }
+        Some(span)
+    }
+
+    /// Appends the per-group records that a new segment repeats in its first batch.
+    pub(super) fn build_preamble(&self, out: &mut Vec<GroupRecord>) {
+        for (&group, state) in &self.groups {
+            let reset = state.last_reset.filter(|_| !is_planted(PlantedBug::PreambleWithoutResets));
+            let reset = reset.map(Record::RepeatedReset);
+            let retired = state.retired.then_some(Record::Retired);
+            let hard_state =
+                state.hard_state.filter(|_| !is_planted(PlantedBug::PreambleWithoutVotes));
+            let hard_state = hard_state.map(Record::HardState);
+            let loss_record = |loss| {
+                let loss = LossRecord { resume_after: Index(u64::MAX), ..loss };
+                Record::DataLoss(loss, LossId::NONE)
+            };
+            let loss = state.data_loss.filter(|_| !is_planted(PlantedBug::PreambleWithoutDoubts));
+            let loss = loss.map(loss_record);
+            let records = hard_state.into_iter().chain(reset).chain(retired).chain(loss);
+            out.extend(records.map(|record| GroupRecord { group, record }));
+        }
+    }
+}
