@@ -36,13 +36,8 @@ pub(crate) struct ChunkCache {
 impl ChunkCache {
     pub(crate) fn new(heap: Heap) -> Self {
         let (by_text, by_address) = Default::default();
-        Self {
-            by_text,
-            text_bytes: 0,
-            by_address,
-            address_bytes: 0,
-            last_permanent_root: heap.last_root(),
-        }
+        let last_permanent_root = heap.last_root();
+        Self { by_text, text_bytes: 0, by_address, address_bytes: 0, last_permanent_root }
     }
 
     pub(crate) fn find(&mut self, source: Source, kind: ChunkKind) -> Option<Root> {

@@ -90,11 +90,8 @@ impl<'v> GlobalsBuilder<'v> {
             table.freeze();
             (name, Value::Table(table))
         };
-        libraries
-            .into_iter()
-            .chain(has_clock.then_some(("os", Some(LibraryKind::Os))))
-            .map(open)
-            .collect()
+        let os = has_clock.then_some(("os", Some(LibraryKind::Os)));
+        libraries.into_iter().chain(os).map(open).collect()
     }
 
     fn build_globals(&self, libraries: &[(&str, Value<'v>)]) -> Table<'v> {

@@ -109,10 +109,8 @@ impl Interpreter {
                 // This runs outside the replicated log, so the newest metering rules apply.
                 let cost_model = CostModel { collects_garbage, meters_all_bytes: true };
                 let terms = ScriptBudget { instructions: work, memory, meters_all_bytes: true };
-                let (run, globals) = (
-                    &mut LibraryState::new(cost_model, &mut self.buffers, None, 0),
-                    self.environment,
-                );
+                let run = &mut LibraryState::new(cost_model, &mut self.buffers, None, 0);
+                let globals = self.environment;
                 self.state.begin_generation();
                 let loaded =
                     self.state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy);
@@ -133,11 +131,8 @@ impl Interpreter {
         let (collects_garbage, meters_all_bytes) =
             (self.limits.collects_garbage, host.meters_all_bytes());
         let cost_model = CostModel { collects_garbage, meters_all_bytes };
-        let budget = ScriptBudget {
-            instructions: invocation.work_max,
-            memory: self.memory_max(invocation),
-            meters_all_bytes,
-        };
+        let memory = self.memory_max(invocation);
+        let budget = ScriptBudget { instructions: invocation.work_max, memory, meters_all_bytes };
         let (state, globals) = (&mut self.state, self.environment);
         let run =
             &mut LibraryState::new(cost_model, &mut self.buffers, Some(host), invocation.seed);
@@ -202,11 +197,8 @@ impl Interpreter {
             return Err(Error::Redis(text));
         }
         // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
-        let budget = ScriptBudget {
-            instructions: self.limits.compile_work,
-            memory: self.limits.memory_max,
-            meters_all_bytes: false,
-        };
+        let (instructions, memory) = (self.limits.compile_work, self.limits.memory_max);
+        let budget = ScriptBudget { instructions, memory, meters_all_bytes: false };
         let RunOutcome { heap, exit_status, value, .. } =
             self.state.compile(budget, shebang::strip_shebang(source), name);
         match (exit_status, value) {
@@ -265,14 +257,10 @@ impl Interpreter {
             Error::Message(text) | Error::BadArgument(_, text) => Ok(format!("ERR {text}")),
             Error::Thrown => Ok("ERR unknown error".into()),
             Error::LimitReached(ExitStatus::OutOfMemory) => {
-                Err(OverLimit::Memory(exceeded(format!(
-                    "{} MiB of memory",
-                    if self.limits.collects_garbage {
-                        meter::current_reading().memory_max
-                    } else {
-                        self.limits.memory_max
-                    } >> 20
-                ))))
+                let Limits { collects_garbage, memory_max, .. } = self.limits;
+                let bytes =
+                    if collects_garbage { meter::current_reading().memory_max } else { memory_max };
+                Err(OverLimit::Memory(exceeded(format!("{} MiB of memory", bytes >> 20))))
             }
             Error::LimitReached(_) => {
                 Err(OverLimit::Work(exceeded(format!("{work_max} instructions"))))

@@ -268,10 +268,8 @@ mod tests {
             named.extend(&run);
             for call in [run, named] {
                 assert_eq!(locate_call_key(key.slot, &call).hash, key.hash, "{name}");
-                assert!(
-                    (0..call.len() - 9)
-                        .all(|cut| locate_call_key(key.slot, &call[..cut]).hash != key.hash)
-                );
+                let prefix_hash = |len: usize| locate_call_key(key.slot, &call[..len]).hash;
+                assert!((0..call.len() - 9).all(|len| prefix_hash(len) != key.hash));
             }
         }
     }

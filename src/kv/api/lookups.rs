@@ -11,11 +11,9 @@ pub struct LookupCounts {
 
 impl LookupCounts {
     pub(crate) const fn with_lookup(self, found: bool) -> Self {
-        let Self { hits, misses } = self;
-        Self {
-            hits: hits.saturating_add(found as u32),
-            misses: misses.saturating_add(!found as u32),
-        }
+        let hits = self.hits.saturating_add(found as u32);
+        let misses = self.misses.saturating_add(!found as u32);
+        Self { hits, misses }
     }
 
     /// Packs the hits and misses into one integer, for `Answer::number`.

@@ -79,12 +79,8 @@ pub(crate) struct EntryMemoryLimits {
 
 impl Default for EntryMemoryLimits {
     fn default() -> Self {
-        Self {
-            size_limit: SizeLimit::UNLIMITED,
-            data_limit: None,
-            largest_memory_need: None,
-            data_excess_bytes: None,
-        }
+        let size_limit = SizeLimit::UNLIMITED;
+        Self { size_limit, data_limit: None, largest_memory_need: None, data_excess_bytes: None }
     }
 }
 
@@ -250,10 +246,8 @@ impl MemoryBudget {
     }
 
     fn table_bytes_max(&self) -> u64 {
-        self.bytes_max
-            .saturating_add(self.reserve_bytes)
-            .saturating_sub(self.overhead_bytes)
-            .max(self.baseline_bytes)
+        let with_reserve = self.bytes_max.saturating_add(self.reserve_bytes);
+        with_reserve.saturating_sub(self.overhead_bytes).max(self.baseline_bytes)
     }
 
     /// Checks that the session has memory to cache a call's reply. Reads among pipelined writes are cached too, so

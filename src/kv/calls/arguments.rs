@@ -28,9 +28,8 @@ impl<'a> Args<'a> {
     pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         let Self { command, all } = self;
         let positions = command.keys.iter().flat_map(|keys| keys.find(all.len(), |at| all[at]));
-        positions
-            .map(|at| all[at])
-            .filter(|key| !key.is_empty() || !command.has(Flags::NO_MANDATORY_KEYS))
+        let keys = positions.map(|at| all[at]);
+        keys.filter(|key| !key.is_empty() || !command.has(Flags::NO_MANDATORY_KEYS))
     }
 
     pub(crate) fn read_and_written_keys(self) -> (Vec<&'a [u8]>, Vec<&'a [u8]>) {

@@ -25,11 +25,8 @@ impl<'a> Call<'a> {
     #[inline]
     pub(crate) fn resolve(space: &Keyspace<'_>, args: &'a [&'a [u8]]) -> Self {
         let (scope, args) = space.split_scope_prefix(args);
-        Self {
-            scope,
-            args,
-            command: Command::from_call(args).filter(|it| space.supports_command(it)),
-        }
+        let command = Command::from_call(args).filter(|it| space.supports_command(it));
+        Self { scope, args, command }
     }
 
     /// Returns the keys that the command names; none if it is unknown.

@@ -42,11 +42,10 @@ impl Keyspace<'_> {
             | Id::CALL_SLOTHASH => self.check_lock(KeyLock::of_slot(self.slot, mode)),
             Id::CALL_SWAPSLOTS => self.check_lock(KeyLock::of_all_slots(mode)),
             // The check continues after a conflict, so that the command waits for all its keys at once.
-            _ => args
-                .keys()
-                .map(|key| self.check_key_lock(key, mode))
-                .reduce(Result::and)
-                .unwrap_or(Ok(())),
+            _ => {
+                let checks = args.keys().map(|key| self.check_key_lock(key, mode));
+                checks.reduce(Result::and).unwrap_or(Ok(()))
+            }
         }
     }
 

@@ -103,9 +103,8 @@ impl Keyspace<'_> {
     /// full node.
     pub(crate) fn affordable_reply_bytes(&self) -> usize {
         // Use a quarter of the free memory: delivered stream entries may take three times their size in the pending list.
-        self.budget
-            .final_attempt_headroom(self.tables().memory())
-            .map_or(usize::MAX, |left| to_usize(left / 4))
+        let headroom = self.budget.final_attempt_headroom(self.tables().memory());
+        headroom.map_or(usize::MAX, |bytes| to_usize(bytes / 4))
     }
 
     /// Returns the largest size that [`Self::check_memory`] accepts.
@@ -149,8 +148,7 @@ impl Keyspace<'_> {
         if self.is_in_log_entry() {
             return self.reply_limit(may_be_long, free_bytes.max(to_usize(self.tables().memory())));
         }
-        // A reply is limited to this group's share of the node's read memory; unpacked streams may add empty groups'
-        // shares.
+        // A reply may use this group's share of the read memory; unpacked streams may add empty groups' shares.
         let share = to_usize(self.state().read_reply_bytes_max);
         let bound = self.reply_limit(may_be_long, share);
         let part = || free_bytes / self.state().reads_sharing_budget;

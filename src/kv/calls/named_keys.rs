@@ -69,10 +69,8 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
         (_, [b"EXEC", rest @ ..]) => split_exec_args(rest).unwrap_or_default().1,
         _ => {
             let command = Command::from_call(all).filter(|it| it.arity_ok(all.len()));
-            return command
-                .into_iter()
-                .flat_map(|command| Args { command, all }.keys())
-                .for_each(visit);
+            let keys = command.into_iter().flat_map(|command| Args { command, all }.keys());
+            return keys.for_each(visit);
         }
     };
     let mut arguments = Arguments::new();

@@ -128,9 +128,8 @@ mod tests {
     #[test]
     fn decimals_are_exact() {
         let sum = |a: &str, b: &str| {
-            Decimal::parse(a.as_bytes())?
-                .checked_add(Decimal::parse(b.as_bytes())?)
-                .map(Decimal::text)
+            let (a, b) = (Decimal::parse(a.as_bytes())?, Decimal::parse(b.as_bytes())?);
+            a.checked_add(b).map(Decimal::text)
         };
         let sums = [
             ("10.50", "0.1", "10.6"),

@@ -148,10 +148,9 @@ impl RemoteCalls {
 
     /// Returns the call's requests for each slot that has prepared different ones, or for every slot if `wants_all`.
     pub(crate) fn requests_to_prepare(&self, wants_all: bool) -> Vec<(Slot, &[u8])> {
-        self.requested_slots()
-            .filter(|(_, it)| wants_all || it.differs_from_prepared())
-            .map(|(slot, it)| (slot, &it.requests[..]))
-            .collect()
+        let slots =
+            self.requested_slots().filter(|(_, it)| wants_all || it.differs_from_prepared());
+        slots.map(|(slot, it)| (slot, &it.requests[..])).collect()
     }
 
     pub(crate) fn requests_by_first_use(&self) -> Vec<(Slot, Vec<u8>)> {
@@ -163,11 +162,8 @@ impl RemoteCalls {
     /// Returns the slots that the call has sent requests to, including all slots that their prepare records cover.
     pub(crate) fn slots(&self) -> Vec<Slot> {
         let requested: Vec<_> = self.requested_slots().map(|(slot, _)| slot).collect();
-        let kept = self
-            .record_slots
-            .as_ref()
-            .map(|all| all.represented_slots(|it| requested.binary_search(&it).is_ok()));
-        kept.unwrap_or(requested)
+        let Some(record_slots) = &self.record_slots else { return requested };
+        record_slots.represented_slots(|it| requested.binary_search(&it).is_ok())
     }
 
     fn requested_slots(&self) -> impl Iterator<Item = (Slot, &SlotCalls)> {

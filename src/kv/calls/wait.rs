@@ -26,11 +26,8 @@ pub(crate) struct WaitCondition {
 
 impl WaitCondition {
     pub(crate) fn new(database: u8, kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
-        Self {
-            queue_ids: keys.iter().map(|key| queue_id_of(kind, database, key)).collect(),
-            stream_positions: Vec::new(),
-            deadline,
-        }
+        let queue_ids = keys.iter().map(|key| queue_id_of(kind, database, key)).collect();
+        Self { queue_ids, stream_positions: Vec::new(), deadline }
     }
 }
 

@@ -37,10 +37,8 @@ impl Operation<'_> {
 }
 
 fn describe_each<'a>(calls: impl Iterator<Item = &'a [u8]>, depth: u32) -> String {
-    join_truncated(
-        calls.map(|call| describe_call(&arguments_of(call).unwrap_or_default(), depth + 1)),
-        ", ",
-    )
+    let texts = calls.map(|call| describe_call(&arguments_of(call).unwrap_or_default(), depth + 1));
+    join_truncated(texts, ", ")
 }
 
 /// Describes a call, skipping the envelopes that gateways wrap around a client's command.

@@ -27,7 +27,7 @@ mod stream_work;
 mod streams;
 mod work;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::call::call_of;
 use sunstar_base::stage::Owner;
@@ -452,8 +452,7 @@ fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
     // This tests cluster version 1; later versions follow the rules in the `watch` module.
     let mut host = TestHost::at_version(ClusterVersion::FIRST);
     host.assert_replies("SET {t}a 1 => +OK\n SET {t}b x => +OK");
-    let (incr, bad, get) =
-        (call_of(["INCR", "{t}a"]), call_of(["INCR", "{t}b"]), call_of(["GET", "{t}a"]));
+    let [incr, bad, get] = ["INCR {t}a", "INCR {t}b", "GET {t}a"].map(encode);
     let words =
         |version: &'static str| ["EXEC", "2", "{t}a", version, "{t}none", "0"].map(str::as_bytes);
     let exec = |version: &'static str| [&words(version)[..], &[&incr[..], &bad, &get]].concat();
@@ -578,7 +577,7 @@ fn scan_returns_every_key_present_throughout() {
         for key in &lasting {
             host.send(&format!("SET {key} v"));
         }
-        let (mut cursor, mut seen) = ("0".to_owned(), std::collections::BTreeSet::new());
+        let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
         loop {
             let reply = host.send(&format!("SCANSLOT {cursor} COUNT 7 MATCH {{t}}l*"));
             let mut words = reply.split(' ').skip(2).map(str::to_owned);
@@ -594,10 +593,7 @@ fn scan_returns_every_key_present_throughout() {
                 host.send(&word.replace("%d", &other.to_string()));
             }
         }
-        assert!(
-            seen.iter().eq(lasting.iter().collect::<std::collections::BTreeSet<_>>()),
-            "{keys}"
-        );
+        assert!(seen.iter().eq(lasting.iter().collect::<BTreeSet<_>>()), "{keys}");
         let [reply, again] = [(); 2].map(|()| host.send("SCANSLOT 0 TYPE list"));
         let encoded_cursor: Vec<_> = again.split(' ').skip(1).take(2).collect();
         assert_eq!(reply, format!("*2 {} *0", encoded_cursor.join(" ")));
@@ -701,16 +697,15 @@ fn random_commands_match_the_model_and_replicas_agree() {
                     String::new(),
                 ),
                 _ => {
-                    let expected_reply =
-                        current.map(|(value, _)| format!("${} {value}", value.len()));
-                    (format!("GET {key}"), expected_reply.unwrap_or_else(|| "_".to_owned()))
+                    let bulk = current.map(|(value, _)| format!("${} {value}", value.len()));
+                    (format!("GET {key}"), bulk.unwrap_or_else(|| "_".to_owned()))
                 }
             };
             copy.now_ms = host.now_ms;
-            let expected_reply = host.send(&words);
-            let is_expected = expected.is_empty() || expected_reply == expected;
-            assert!(is_expected, "seed {seed}: {words}: {expected_reply}, not {expected}");
-            assert_eq!(copy.send(&words), expected_reply, "seed {seed}: {words}");
+            let reply = host.send(&words);
+            let is_expected = expected.is_empty() || reply == expected;
+            assert!(is_expected, "seed {seed}: {words}: {reply}, not {expected}");
+            assert_eq!(copy.send(&words), reply, "seed {seed}: {words}");
             let hash = copy.machine.state_hash();
             assert_eq!(hash, host.machine.state_hash(), "seed {seed}: {words}");
             if step % 50 == 0 {

@@ -16,10 +16,8 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
         let is_prepared = lock.kind == LockKind::Prepared;
         assert!(is_prepared == (record.expiry() == 0), "only prepared locks never lapse: {lock:?}");
         let holder = transaction_of(record).map(|it| (it.nonce, it.since));
-        assert!(
-            !is_prepared || holder == Some((lock.owner, lock.age_order)),
-            "{lock:?} is {holder:?}'s"
-        );
+        let matches_record = holder == Some((lock.owner, lock.age_order));
+        assert!(!is_prepared || matches_record, "{lock:?} is {holder:?}'s");
         if is_prepared || !lock.kind.is_granted() {
             let all = tables.locks_of(lock.home_slot, lock.kind, lock.owner);
             let count = all.filter(|it| it.home_slot == lock.home_slot).count();
@@ -66,9 +64,8 @@ mod tests {
                 kind.name(nonce, rank, &[KeyLock::of_key(Location { slot: SLOT, hash }, mode)]);
             let value =
                 Transaction { since: 1, nonce, home: SLOT, fence: 0, lease_ms: 1, joins: 0 };
-            tables
-                .live_cursor(SLOT, Name::of_record(&name))
-                .put_with_expiry(&value.to_bytes(), expiry);
+            let record = Name::of_record(&name);
+            tables.live_cursor(SLOT, record).put_with_expiry(&value.to_bytes(), expiry);
         }
         assert_eq!(tables.locks().count(), records.len());
         check_invariants(&tables);

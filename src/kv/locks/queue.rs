@@ -71,10 +71,8 @@ impl WantedLocks {
 impl QueuePosition {
     /// Returns the queue position of `ticket`, whose entry is stored in the slot `record_slot`.
     pub(crate) fn for_ticket(tables: &SlotTables, record_slot: Slot, ticket: u64) -> Self {
-        Self {
-            ticket,
-            rank: find_entry(tables, record_slot, ticket).map(|queued| queued.age_order),
-        }
+        let rank = find_entry(tables, record_slot, ticket).map(|queued| queued.age_order);
+        Self { ticket, rank }
     }
 
     /// Returns whether `queued` is a queue entry ahead of this position.
@@ -193,14 +191,12 @@ fn blocked_keys<'a>(
             return None;
         }
         if key.slot().map_or(tables.has_locked_slots(), |slot| tables.is_slot_locked(slot)) {
-            return Some((
-                key,
-                !has_live_range_lock(tables, key.slot().unwrap_or(queued.home_slot)),
-            ));
+            let slot = key.slot().unwrap_or(queued.home_slot);
+            return Some((key, !has_live_range_lock(tables, slot)));
         }
-        (queued.kind == LockKind::QueuedLock)
-            .then(|| position.blocker(tables, key))?
-            .map(|it| (it.key, false))
+        let blocker =
+            (queued.kind == LockKind::QueuedLock).then(|| position.blocker(tables, key))?;
+        blocker.map(|it| (it.key, false))
     })
 }
 

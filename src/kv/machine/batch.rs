@@ -267,16 +267,9 @@ impl<'a> Batch<'a> {
                 let log_origin = LogOrigin { group: self.group, log_position };
                 let bounds =
                     CallContext { log_origin, limits: self.limits, budget: self.memory_budget() };
-                let Self { state, staging_owner, string_bytes_max, reply_buffer, .. } = self;
-                match entry::execute(
-                    state,
-                    slot,
-                    *staging_owner,
-                    *string_bytes_max,
-                    call,
-                    bounds,
-                    reply_buffer,
-                ) {
+                let (owner, string_max) = (self.staging_owner, self.string_bytes_max);
+                let Self { state, reply_buffer, .. } = self;
+                match entry::execute(state, slot, owner, string_max, call, bounds, reply_buffer) {
                     Ok(Status::Ok) => {
                         ((Status::Ok, 0), Some(ReplyBytes::from(&self.reply_buffer[..])))
                     }
@@ -361,12 +354,10 @@ impl<'a> Batch<'a> {
         let wanted = match first.operation {
             _ if !self.has_reply_capacity() => return None,
             Operation::Call { .. } => std::mem::take(&mut self.reply_buffer),
-            _ => WantedLocks::for_keys(
-                tables,
-                commands.iter().map(|it| it.operation.key()),
-                LockMode::Exclusive,
-            )
-            .into_bytes(tables),
+            _ => {
+                let keys = commands.iter().map(|it| it.operation.key());
+                WantedLocks::for_keys(tables, keys, LockMode::Exclusive).into_bytes(tables)
+            }
         };
         self.reply_bytes += wanted.len();
         Some(ReplyBytes::from(&wanted[..]))

@@ -37,9 +37,8 @@ impl Machine {
 
     /// Recomputes [`Self::data_size`] from every key; a difference is a bug. A suspended machine returns the cached value.
     pub fn recomputed_data_size(&self) -> DataSize {
-        self.summary
-            .as_ref()
-            .map_or_else(|| self.tables().recomputed_data_size(), |it| it.data_size)
+        let Some(summary) = &self.summary else { return self.tables().recomputed_data_size() };
+        summary.data_size
     }
 
     /// Sets the group's share of `maxmemory` for the rest of the log entry. Has no effect before cluster version 6.

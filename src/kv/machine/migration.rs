@@ -116,9 +116,8 @@ impl Machine {
         for change in chunk.changes() {
             match change {
                 Change::Put { name, meta, format, value } => {
-                    self.tables_mut()
-                        .raw_cursor(header.slot, name)
-                        .load_encoded(format, value, meta);
+                    let tables = self.tables_mut();
+                    tables.raw_cursor(header.slot, name).load_encoded(format, value, meta);
                 }
                 Change::Remove { name } => {
                     self.tables_mut().raw_cursor(header.slot, name).remove();

@@ -97,10 +97,9 @@ impl Machine {
 
     /// Like [`Self::new`], with the rules of `version`.
     pub fn with_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
-        let (applied, sessions) =
-            (AppliedEntry { version, ..AppliedEntry::default() }, Sessions::default());
+        let applied = AppliedEntry { version, ..AppliedEntry::default() };
         let state = State::new(served);
-        Self::from_parts(group, applied, sessions, state, Metadata::default())
+        Self::from_parts(group, applied, Sessions::default(), state, Metadata::default())
     }
 
     pub(crate) fn from_parts(
@@ -112,19 +111,16 @@ impl Machine {
     ) -> Self {
         state.tables.set_log_context(applied.entry_context(group));
         state.tables.record_bulk_removal();
-        let dataset = Some(Box::new(Dataset { sessions, state }));
-        let (last_completed_entry, summary, pending_effects, limits, memory_limits) =
-            Default::default();
         Self {
             group,
             applied,
-            last_completed_entry,
-            dataset,
-            summary,
-            pending_effects,
-            limits,
+            last_completed_entry: (AppliedEntry::default(), 0),
+            dataset: Some(Box::new(Dataset { sessions, state })),
+            summary: None,
+            pending_effects: PendingEffects::default(),
+            limits: Limits::default(),
             metadata,
-            memory_limits,
+            memory_limits: EntryMemoryLimits::default(),
         }
     }
 
@@ -215,7 +211,7 @@ impl Machine {
     }
 
     /// Returns the time by which keys expire: the latest log timestamp. In cluster version 1, importing a slot may
-    /// advance it to the source group's time; later versions keep a clock offset per slot (`offsets`).
+    /// advance it to the source group's time; later versions keep a clock offset per slot (`clock_offsets`).
     pub const fn clock(&self) -> WallTime {
         self.applied.clock
     }
@@ -425,9 +421,8 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the slot.
     pub fn call(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
-        Some(self.answer_call(None, slot, call))
-            .filter(|it| it.0 != Status::WrongSlot)
-            .ok_or(WrongSlot)
+        let (status, reply) = self.answer_call(None, slot, call);
+        if status == Status::WrongSlot { Err(WrongSlot) } else { Ok((status, reply)) }
     }
 
     /// Like [`Self::call`], but an `owner` enables chunked replies, and `WrongSlot` is returned as a status. If its

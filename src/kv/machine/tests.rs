@@ -98,11 +98,8 @@ fn replica_restored_from_a_snapshot_is_identical() {
         }
         for _ in 0..200 {
             let entry = histories.next_entry();
-            assert_eq!(
-                apply_entry(&mut other, &entry),
-                apply_entry(&mut machine, &entry),
-                "seed {seed}"
-            );
+            let answers = apply_entry(&mut other, &entry);
+            assert_eq!(answers, apply_entry(&mut machine, &entry), "seed {seed}");
         }
         assert_eq!(other.state_hash(), machine.state_hash(), "seed {seed}");
         let written =

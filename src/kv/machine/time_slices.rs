@@ -77,9 +77,8 @@ impl Machine {
         let mut dataset = self.dataset.take();
         let tables = &mut dataset.as_deref_mut().expect("its counts were read").state.tables;
         tables.events_mut().move_events(&mut self.pending_effects.events);
-        self.pending_effects
-            .changes
-            .extend(tables.key_changes_mut().into_iter().flat_map(KeyChangeLog::take));
+        let changes = tables.key_changes_mut().into_iter().flat_map(KeyChangeLog::take);
+        self.pending_effects.changes.extend(changes);
         let (metadata, pending_effects) = (self.metadata.clone(), PendingEffects::default());
         let mut worker = Self { dataset, metadata, pending_effects, summary: None, ..*self };
         (self.applied, self.summary) =

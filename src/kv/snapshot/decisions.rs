@@ -108,10 +108,9 @@ impl CommitDecisions {
 
     /// Returns the committed prepare records stored in other slots that may have writes for `slot`.
     fn prepares_in_other_slots(&self, slot: Slot) -> impl Iterator<Item = PrepareRecord> {
-        let all = self
-            .multi_slot
-            .iter()
-            .flat_map(|(&record_slot, all)| all.values().map(move |it| (record_slot, it)));
+        let by_slot = self.multi_slot.iter();
+        let all =
+            by_slot.flat_map(|(&record_slot, all)| all.values().map(move |it| (record_slot, it)));
         all.filter(move |(_, it)| it.slots.binary_search(&slot).is_ok())
             .filter(|_| !is_planted(PlantedBug::BackupFinishesKeepersOnly))
             .filter_map(|(record_slot, it)| {

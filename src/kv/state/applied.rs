@@ -43,13 +43,7 @@ impl AppliedEntry {
             rules.names_groups_in_key_versions() && !is_planted(PlantedBug::VersionsOfOneLog);
         let group = if is_named { (u64::from(group.0) + 1) << INDEX_BITS } else { 0 };
         let version = group.wrapping_add(self.index.0) & (VERSION_END - 1);
-        let wall_offset_ms = self.wall_offset / 1_000;
-        LogContext {
-            version,
-            now_ms: self.clock.0 / 1_000,
-            wall_offset_ms,
-            rules,
-            leader_term_id: group ^ self.term.0,
-        }
+        let (now_ms, wall_offset_ms) = (self.clock.0 / 1_000, self.wall_offset / 1_000);
+        LogContext { version, now_ms, wall_offset_ms, rules, leader_term_id: group ^ self.term.0 }
     }
 }

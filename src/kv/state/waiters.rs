@@ -100,11 +100,8 @@ impl Waiter {
         let mut origin = None;
         if call & HAS_POP_ORIGIN != 0 {
             let (queue_id, expiry) = (reader.u64()?, reader.u64()?);
-            origin = Some(PopOrigin {
-                queue_id,
-                expiry,
-                order: [reader.u64()?, reader.u64()?, reader.u64()?],
-            });
+            let order = [reader.u64()?, reader.u64()?, reader.u64()?];
+            origin = Some(PopOrigin { queue_id, expiry, order });
         }
         let queues = (0..queues).map(|_| reader.u64()).collect::<Result<_, _>>()?;
         let stream_ids = (0..stream_ids).map(|_| reader.take(16).map(StreamId::from_bytes));
@@ -114,7 +111,6 @@ impl Waiter {
             Ok(reader.take(usize::try_from(length).map_err(|_| UnexpectedEnd)?)?.to_vec())
         };
         let (join_info, call) = (take(join_info)?, take(call & !(HAS_POP_ORIGIN | HAS_JOIN_INFO))?);
-        let reply = reader.0.to_vec();
         Ok(Self {
             deadline,
             lease_end,
@@ -123,7 +119,7 @@ impl Waiter {
             stream_ids,
             join_info,
             call,
-            reply,
+            reply: reader.0.to_vec(),
             origin,
         })
     }

@@ -28,10 +28,8 @@ pub(super) struct Allocator {
 
 impl Allocator {
     pub(super) const fn new() -> Self {
-        Self {
-            free_lists: [FreeList { first: null_mut(), bytes: 0 }; _],
-            list_bytes_max: FREE_LIST_BYTES_MAX,
-        }
+        let empty = FreeList { first: null_mut(), bytes: 0 };
+        Self { free_lists: [empty; _], list_bytes_max: FREE_LIST_BYTES_MAX }
     }
 
     /// Lua's `lua_Alloc`. Returns null if there is no memory, and Lua then aborts.

@@ -142,14 +142,8 @@ impl State {
         self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
             callbacks::with_natives(natives, |natives| unsafe {
-                ffi::sandbox_invoke(
-                    main,
-                    natives,
-                    function.0,
-                    globals.0,
-                    &input.map(|it| it.0),
-                    out,
-                );
+                let roots = input.map(|it| it.0);
+                ffi::sandbox_invoke(main, natives, function.0, globals.0, &roots, out);
             });
         })
     }
@@ -163,13 +157,9 @@ impl State {
         // SAFETY: each metered call writes its outcome, whose objects stay until the state is borrowed mutably again.
         unsafe {
             let ffi::Outcome { value, position, ending } = outcome.assume_init();
-            let position = (!position.is_null()).then(|| LuaString::new(position));
-            RunOutcome {
-                heap: self.heap(),
-                exit_status: ExitStatus::from_code(ending),
-                value: Value::read(value),
-                error_position: position,
-            }
+            let error_position = (!position.is_null()).then(|| LuaString::new(position));
+            let exit_status = ExitStatus::from_code(ending);
+            RunOutcome { heap: self.heap(), exit_status, value: Value::read(value), error_position }
         }
     }
 
@@ -223,11 +213,8 @@ impl Drop for State {
 
 impl From<ScriptBudget> for ffi::RunLimits {
     fn from(ScriptBudget { instructions, memory, meters_all_bytes }: ScriptBudget) -> Self {
-        Self {
-            work: number::to_i64(number::count_to_f64(instructions)),
-            memory,
-            meters_all_bytes: meters_all_bytes.into(),
-        }
+        let work = number::to_i64(number::count_to_f64(instructions));
+        Self { work, memory, meters_all_bytes: meters_all_bytes.into() }
     }
 }
 

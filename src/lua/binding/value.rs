@@ -123,9 +123,8 @@ impl<'v> Table<'v> {
 
     /// Returns the elements from 1 up to the first nil.
     pub(crate) fn array_elements(self) -> impl Iterator<Item = Value<'v>> {
-        (1..u32::MAX)
-            .map(move |index| self.get(Value::Number(index.into())))
-            .take_while(|it| !it.is_nil())
+        let values = (1..u32::MAX).map(move |index| self.get(Value::Number(index.into())));
+        values.take_while(|it| !it.is_nil())
     }
 
     /// Makes the table read-only.

@@ -22,10 +22,8 @@ pub(super) const FUNCTIONS: FunctionTable = &[
 
 fn fold_arguments(args: Arguments, operation: fn(i32, i32) -> i32) -> Result {
     let step = |sum, index| Ok(operation(sum, to_i32(args, index)?));
-    (1..args.values.len())
-        .rev()
-        .try_fold(to_i32(args, 0)?, step)
-        .map(|word| return_int32(args, word))
+    let result = (1..args.values.len()).rev().try_fold(to_i32(args, 0)?, step);
+    result.map(|word| return_int32(args, word))
 }
 
 fn shift(args: Arguments, operation: fn(i32, u32) -> i32) -> Result {

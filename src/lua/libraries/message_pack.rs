@@ -60,10 +60,8 @@ impl<'a> Packer<'a> {
             });
         }
         self.write_size_header(0x80, 0xde, size);
-        entries
-            .into_iter()
-            .flat_map(<[Value; 2]>::from)
-            .try_for_each(|value| self.pack_value(value, depth))
+        let mut values = entries.into_iter().flat_map(<[Value; 2]>::from);
+        values.try_for_each(|value| self.pack_value(value, depth))
     }
 
     fn pack_number(&mut self, number: f64) {
@@ -178,13 +176,8 @@ impl<'a> Unpacker<'a> {
         };
         self.meter.charge(0, 128)?;
         let size = if is_map { 2 * size } else { size };
-        open.push(PartialTable {
-            table: self.meter.new_table()?,
-            is_map,
-            size,
-            filled: 0,
-            key: Value::Nil,
-        });
+        let table = self.meter.new_table()?;
+        open.push(PartialTable { table, is_map, size, filled: 0, key: Value::Nil });
         Ok(None)
     }
 
@@ -198,12 +191,9 @@ impl<'a> Unpacker<'a> {
             0xcb => Value::Number(f64::from_bits(number::read_big_endian(self.take(8)?))),
             0xcc..=0xd3 => {
                 let size = 1 << (marker & 3);
+                let bits = number::read_big_endian(self.take(size)?);
                 // Redis reads an unsigned integer of 64 bits as signed.
-                Value::Number(number::from_integer_bits(
-                    number::read_big_endian(self.take(size)?),
-                    size,
-                    marker >= 0xcf,
-                ))
+                Value::Number(number::from_integer_bits(bits, size, marker >= 0xcf))
             }
             0xd9..=0xdb => {
                 let size = self.read_u32(1 << (marker - 0xd9))?;

@@ -64,10 +64,8 @@ fn parse_positional<'v>(
         return Err(error("second argument to redis.register_function must be a function"));
     };
     let name = String::from_utf8_lossy(&name).into_owned();
-    Ok((
-        Function { name, description: None, flags: Flags::with_shebang() },
-        meter.heap.root(callback),
-    ))
+    let function = Function { name, description: None, flags: Flags::with_shebang() };
+    Ok((function, meter.heap.root(callback)))
 }
 
 fn parse_named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<RegisteredFunction> {
@@ -106,9 +104,8 @@ fn read_flags<'v>(meter: &Meter<'v>, names: Value<'v>) -> Result<Flags> {
     };
     let mut flags = Flags::with_shebang();
     for name in names.array_elements() {
-        flags
-            .set(&require_string(meter, name, UNKNOWN_FLAG)?.to_ascii_lowercase())
-            .ok_or_else(|| error(UNKNOWN_FLAG))?;
+        let name = require_string(meter, name, UNKNOWN_FLAG)?.to_ascii_lowercase();
+        flags.set(&name).ok_or_else(|| error(UNKNOWN_FLAG))?;
     }
     Ok(flags)
 }

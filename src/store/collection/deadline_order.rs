@@ -110,11 +110,10 @@ impl<'a> FieldIter<'a> {
     pub(super) fn new(hash: &'a Large, now_ms: u64, ranks: Range<usize>) -> Self {
         match hash.count_expired(now_ms) {
             0 => Self::All(hash.items.items(ranks)),
-            expired => Self::Live {
-                hash,
-                expired,
-                ranks: ranks.start..ranks.end.min(hash.len() - expired),
-            },
+            expired => {
+                let ranks = ranks.start..ranks.end.min(hash.len() - expired);
+                Self::Live { hash, expired, ranks }
+            }
         }
     }
 

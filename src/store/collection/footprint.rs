@@ -63,11 +63,8 @@ impl Large {
             }
         };
         let timed = self.expiring_len();
-        let rows = if timed > LINEAR_SCAN_MAX {
-            tree_memory(timed as u64 * DEADLINE_ROW_BYTES)
-        } else {
-            0
-        };
+        let is_indexed = timed > LINEAR_SCAN_MAX;
+        let rows = if is_indexed { tree_memory(timed as u64 * DEADLINE_ROW_BYTES) } else { 0 };
         COLLECTION_OVERHEAD + trees + rows + self.partial_item_bytes()
     }
 

@@ -93,10 +93,9 @@ fn read_entries(
 ) -> io::Result<()> {
     read_items(Kind::Stream, parts, &mut |items| {
         items.chunks(BATCH_ENTRIES_MAX).try_for_each(|items| {
-            let plain: Vec<_> = rest
-                .decode_entries(items)
-                .map(|it| (it.id.to_bytes(), it.fields.to_unpacked()))
-                .collect();
+            let entries = rest.decode_entries(items);
+            let plain: Vec<_> =
+                entries.map(|it| (it.id.to_bytes(), it.fields.to_unpacked())).collect();
             let batch = plain.iter().map(|(name, value)| rdb::Element { name, value, deadline: 0 });
             visit(&batch.collect::<Vec<_>>())
         })

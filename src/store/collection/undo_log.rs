@@ -118,12 +118,8 @@ impl<C> UndoLog<C> {
         let is_searched = self.journal_bytes + self.bytes >= DEDUP_THRESHOLD_BYTES
             && size > SMALL_ITEM_BYTES
             && size == new.size();
-        if !is_searched
-            || self
-                .saved_items
-                .0
-                .insert((old.order, Item { value: &[], ..old }.concat_name_value().into()))
-        {
+        let name = Item { value: &[], ..old };
+        if !is_searched || self.saved_items.0.insert((old.order, name.concat_name_value().into())) {
             return self.record_removal(old);
         }
         let saved = if self.rules.bounds_repeated_arguments() { 0 } else { size as u64 };

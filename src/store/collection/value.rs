@@ -53,11 +53,8 @@ impl<'a> Collection<'a> {
 
     #[inline]
     pub(crate) fn from_packed(kind: Kind, bytes: &'a [u8]) -> Self {
-        let bytes = if int_set::is_compressed(bytes) {
-            int_set::decompress(bytes).into()
-        } else {
-            bytes.into()
-        };
+        let is_compressed = int_set::is_compressed(bytes);
+        let bytes = if is_compressed { int_set::decompress(bytes).into() } else { bytes.into() };
         Self::with_storage(kind, Storage::Packed(bytes))
     }
 

@@ -153,10 +153,8 @@ mod tests {
         assert_eq!(prefix_hash(13), 17_130_155_142_815_021_202);
         assert_eq!(prefix_hash(19), 3_560_663_780_393_249_036);
         assert_eq!(of_words(1, &[2, 3]), 10_763_595_839_679_664_797);
-        assert_eq!(
-            of_sparse_bytes(8, text).wrapping_add(of_length(27)),
-            10_932_341_179_113_921_210
-        );
+        let sparse_hash = of_sparse_bytes(8, text).wrapping_add(of_length(27));
+        assert_eq!(sparse_hash, 10_932_341_179_113_921_210);
         assert_eq!(of_value(1, text), 10_008_202_055_879_059_329);
     }
 

@@ -223,10 +223,8 @@ impl LockIndex {
 
     #[inline]
     fn multi_slot_locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
-        self.multi_slot
-            .iter()
-            .filter(move |it| it.1.contains(slot) || it.0.home_slot == slot)
-            .map(|it| &it.0)
+        let locks = self.multi_slot.iter();
+        locks.filter(move |it| it.1.contains(slot) || it.0.home_slot == slot).map(|it| &it.0)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {

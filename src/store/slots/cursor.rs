@@ -326,11 +326,8 @@ impl KeyCursor<'_> {
         self.apply_change(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), at, end);
-                (
-                    EntryMemory::new(entry),
-                    words.wrapping_add(entry.meta_hash(hash)),
-                    entry.deadlines(),
-                )
+                let partial_hash = words.wrapping_add(entry.meta_hash(hash));
+                (EntryMemory::new(entry), partial_hash, entry.deadlines())
             };
             let before = part(entry);
             entry.overwrite(at, bytes, version);
@@ -491,9 +488,8 @@ impl KeyCursor<'_> {
     /// The key's database, as clients number it.
     fn database(&self) -> u8 {
         let order = self.tables.database_map(self.slot);
-        (0..DATABASES)
-            .find(|&it| order.stored_number(it) == self.name.database)
-            .expect("an order has every number")
+        let database = (0..DATABASES).find(|&it| order.stored_number(it) == self.name.database);
+        database.expect("an order has every number")
     }
 
     fn expiry(&self) -> u64 {

@@ -10,9 +10,8 @@ use crate::table::{Entry, Location, Name};
 impl SlotTables {
     /// Returns the slot's mapping from client-visible to stored database numbers.
     pub fn database_map(&self, slot: Slot) -> DatabaseMap {
-        self.table(slot)
-            .filter(|_| self.databases.swapped_slots > 0)
-            .map_or(DatabaseMap::IDENTITY, DatabaseMap::from_table)
+        let table = self.table(slot).filter(|_| self.databases.swapped_slots > 0);
+        table.map_or(DatabaseMap::IDENTITY, DatabaseMap::from_table)
     }
 
     /// Translates a client-visible key name into its stored location and name, taking `SWAPDB` into account.

@@ -141,11 +141,8 @@ mod tests {
         discarded.push(first);
         discarded.push(second);
         assert!(discarded.free(1_500));
-        assert_eq!(
-            discarded.key_count(),
-            3_500 + 4,
-            "a block of eight keys is freed as a whole or not"
-        );
+        let remaining = discarded.key_count();
+        assert_eq!(remaining, 3_500 + 4, "a block of eight keys is freed as a whole or not");
         assert!(!discarded.free(1_500), "what is left is held elsewhere");
         assert_eq!((discarded.key_count(), snapshot.len()), (3_000, 3_000));
         assert_eq!(snapshot.entries().count(), 3_000);

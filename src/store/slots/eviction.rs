@@ -100,9 +100,8 @@ impl SlotTables {
             self.with_usage(at, name, |tracker, position, now_ms| {
                 tracker.touch(at.slot, position, now_ms);
                 if self.journal.is_open() {
-                    tracker
-                        .protected_keys
-                        .record_lookup(at.slot, self.stored_location(at, name).0.hash);
+                    let stored_hash = self.stored_location(at, name).0.hash;
+                    tracker.protected_keys.record_lookup(at.slot, stored_hash);
                 }
             });
         }

@@ -151,9 +151,8 @@ impl SlotTables {
         let entry = self.table(slot).and_then(|table| table.find_expiring(hash, deadline));
         entry.filter(|it| !it.is_record()).is_some_and(|entry| {
             let key = KeyLock::of_key(Location::of_key(entry.key()), LockMode::Shared);
-            self.locks
-                .locks_on(slot, LockMode::Exclusive)
-                .any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
+            let mut locks = self.locks.locks_on(slot, LockMode::Exclusive);
+            locks.any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
         })
     }
 

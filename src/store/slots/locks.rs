@@ -31,16 +31,14 @@ impl SlotTables {
     /// Returns the active locks on `slot` that may conflict with a lock in `mode`.
     #[inline]
     pub fn conflicting_locks(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
-        self.locks
-            .locks_on(slot, mode)
-            .filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
+        let locks = self.locks.locks_on(slot, mode);
+        locks.filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
     }
 
     /// Returns the active locks on `slot` that have the given kind and owner.
     pub fn locks_of(&self, slot: Slot, kind: LockKind, owner: u64) -> impl Iterator<Item = &Lock> {
-        self.locks
-            .owned_by(slot, kind, owner)
-            .filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
+        let locks = self.locks.owned_by(slot, kind, owner);
+        locks.filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
     }
 
     /// Returns all locks in the slots that this group serves.

@@ -102,9 +102,8 @@ fn prefetch_elements<'c>(
             let Some(GuessedElement { collection, name, score: Some(score) }) = *guess else {
                 continue;
             };
-            both[0] = found
-                .and_then(TreeSearch::item)
-                .and_then(|item| collection.search_score_index(item));
+            let member = found.and_then(TreeSearch::item);
+            both[0] = member.and_then(|item| collection.search_score_index(item));
             both[1] = collection.search_for_score(score, name);
         }
         prefetch_tree_paths(&mut by_score);

@@ -109,9 +109,8 @@ fn retained_by_block(old: &[Entry], table: &Table, number: usize) -> u64 {
 fn retained_by_nodes(old: &Entry, table: &Table) -> u64 {
     let new = || table.get(old.name());
     let large = old.as_large().map_or(0, |large| {
-        new()
-            .and_then(Entry::as_large)
-            .map_or_else(|| large.memory_bytes(), |new| large.unshared_bytes(new))
+        let current = new().and_then(Entry::as_large);
+        current.map_or_else(|| large.memory_bytes(), |it| large.unshared_bytes(it))
     });
     large + old.as_long().map_or(0, |string| string.unshared_bytes(new().and_then(Entry::as_long)))
 }

@@ -65,11 +65,8 @@ impl SlotTables {
 
     /// Returns the record name of the slot lock `nonce`, if it is stored in slot `home_slot`.
     pub fn name_of_slot_lock(&self, nonce: u64, home_slot: Slot) -> Option<Vec<u8>> {
-        let lock = self
-            .slot_locks
-            .locks
-            .iter()
-            .find(|it| it.nonce == nonce && it.home_slot == home_slot)?;
+        let locks = &self.slot_locks.locks;
+        let lock = locks.iter().find(|it| it.nonce == nonce && it.home_slot == home_slot)?;
         Some(lock.name.clone())
     }
 

@@ -168,11 +168,8 @@ impl SlotTables {
     /// Sets the slot's clock to run `offset` milliseconds ahead of the group's log time.
     pub fn set_clock_offset(&mut self, slot: Slot, offset: i64) {
         if self.journal.is_open() {
-            self.journal.add(
-                (slot, 0),
-                TableTotals::default(),
-                UndoOp::ClockOffset(self.offsets().get(slot)),
-            );
+            let undo = UndoOp::ClockOffset(self.offsets().get(slot));
+            self.journal.add((slot, 0), TableTotals::default(), undo);
         }
         self.expiries.set_clock_offset(slot, offset);
     }
@@ -189,8 +186,8 @@ impl SlotTables {
     pub(super) fn is_lock_active(&self, home_slot: Slot, expiry: u64) -> bool {
         let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(home_slot, expiry) };
         let counts = self.context.now_ms < due && self.owns(home_slot);
-        // Only log time may expire the lock, because the log may still admit the holder's commands. So the read waits
-        // for log time, which on a full disk advances only while requests wait for it.
+        // Only log time, not a read's clock, may expire the lock: the log may still admit the holder's commands. So the
+        // read waits for log time, which on a full disk advances only while requests wait for it.
         if counts && due <= self.read_clock.now_ms.get() {
             self.read_clock.unlogged_expiry.set(self.read_clock.unlogged_expiry.get().max(due));
         }

@@ -61,10 +61,8 @@ pub(super) fn first_expiry_where(
     entries: &[Entry],
     filter: &dyn Fn(ExpiryKey) -> bool,
 ) -> Option<ExpiryKey> {
-    let all = entries
-        .iter()
-        .filter_map(|it| ExpiryKey::new(it.deadlines().earliest(), it.hash()).into_option());
-    all.filter(|&due| filter(due)).min()
+    let all = entries.iter().map(|it| ExpiryKey::new(it.deadlines().earliest(), it.hash()));
+    all.filter_map(ExpiryKey::into_option).filter(|&due| filter(due)).min()
 }
 
 impl ExpiryTree {

@@ -339,10 +339,9 @@ impl Entry {
                 self.set_large(large, meta, lazy_free);
             }
             Format::FirstStringPart | Format::NextStringPart => {
-                let mut string = if let Some(BigValue::String(existing)) = existing {
-                    existing
-                } else {
-                    LongString::new()
+                let mut string = match existing {
+                    Some(BigValue::String(existing)) => existing,
+                    _ => LongString::new(),
                 };
                 string.apply_part(StringPart::parse_trusted(value));
                 self.set_long(string, meta, lazy_free);
@@ -536,11 +535,9 @@ impl<'a> Name<'a> {
     /// Returns what a snapshot or transfer record adds to the content hash, assuming that it replaces nothing.
     pub fn record_hash(&self, format: Format, value: &[u8], meta: Meta) -> u64 {
         let key = self.hash();
-        let stamp = if format.is_continuation() {
-            0
-        } else {
-            content_hash::of_meta(key, meta.version, meta.expiry)
-        };
+        let Meta { version, expiry } = meta;
+        let stamp =
+            if format.is_continuation() { 0 } else { content_hash::of_meta(key, version, expiry) };
         format.hash(key, value).wrapping_add(stamp)
     }
 

@@ -145,10 +145,9 @@ fn visit_continuations(
     changes: &[Change<'_>],
     visit: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<bool> {
-    let next = if let Format::FirstPart(kind) = first {
-        Format::NextPart(kind)
-    } else {
-        Format::NextStringPart
+    let next = match first {
+        Format::FirstPart(kind) => Format::NextPart(kind),
+        _ => Format::NextStringPart,
     };
     for change in changes {
         match *change {

@@ -285,11 +285,8 @@ impl Block {
     /// Removes the item at `at`, which must not be the only one.
     pub(super) fn remove(&mut self, at: usize) {
         let old @ BlockHeader { len, split_hint, .. } = self.header();
-        let new = BlockHeader {
-            len: len - 1,
-            split_hint: split_hint - usize::from(at < split_hint),
-            ..old
-        };
+        let split_hint = split_hint - usize::from(at < split_hint);
+        let new = BlockHeader { len: len - 1, split_hint, ..old };
         let bytes = self.bytes_mut();
         resize_item(bytes, at, len, 0);
         bytes.copy_within(span_offset(at + 2)..old.key_offset(at), span_offset(at + 1));

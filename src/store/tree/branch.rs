@@ -156,11 +156,8 @@ impl Branch {
         // A write usually follows a read of the same item, so try the most recently found child first.
         let recent = self.recent_child.get();
         while first < last {
-            let probe = if (first..=last).contains(&recent) {
-                recent.max(first + 1)
-            } else {
-                first.midpoint(last) + 1
-            };
+            let is_in_range = (first..=last).contains(&recent);
+            let probe = if is_in_range { recent.max(first + 1) } else { first.midpoint(last) + 1 };
             if compare_names(&self.children[probe].0, name).is_le() {
                 first = probe;
             } else {

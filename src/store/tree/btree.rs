@@ -339,11 +339,10 @@ fn put_into_full_leaf(
             return (PutOutcome::Replaced, None);
         }
         // Give the unused key range to the new leaf. Otherwise each later item in it would get its own leaf.
-        Err(0) => (
-            PutOutcome::Added,
-            Separator::below(leaf.item(0), item),
-            mem::replace(leaf, new.to_leaf()),
-        ),
+        Err(0) => {
+            let separator = Separator::below(leaf.item(0), item);
+            (PutOutcome::Added, separator, mem::replace(leaf, new.to_leaf()))
+        }
         Err(at) if at == len => {
             (PutOutcome::Added, Separator::just_above(leaf.item(at - 1), item), new.to_leaf())
         }

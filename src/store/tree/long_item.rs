@@ -220,11 +220,8 @@ mod tests {
             let (address, hash) = (all.buffer.as_ptr(), all.hash());
             let (_, assembled) = all.finish();
             assert!(assembled == bytes && hash == item.chunked_hash());
-            assert_eq!(
-                assembled.as_ptr() == address,
-                snapshot.is_none(),
-                "held until {held_until}"
-            );
+            let is_in_place = assembled.as_ptr() == address;
+            assert_eq!(is_in_place, snapshot.is_none(), "held until {held_until}");
         }
     }
 }

@@ -100,12 +100,10 @@ impl Operator {
             Self::Fold(neutral, join) => {
                 fold_sources(vec![neutral; range.len()], sources, range, join)
             }
-            Self::FirstWithUnion(join) => fold_sources(
-                fold_sources(zeros(), &sources[1..], range, OR_FN)?,
-                &sources[..1],
-                range,
-                join,
-            ),
+            Self::FirstWithUnion(join) => {
+                let others = fold_sources(zeros(), &sources[1..], range, OR_FN)?;
+                fold_sources(others, &sources[..1], range, join)
+            }
             Self::ExactlyOne => {
                 let (mut seen, mut repeated) = (zeros(), zeros());
                 for source in sources.chunks(1) {

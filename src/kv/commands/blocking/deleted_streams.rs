@@ -22,8 +22,7 @@ pub(crate) fn wake_stream_readers(state: &mut State) {
         let Some(queue) = queue else { continue };
         let tokens =
             queue.iter().filter_map(|member| member.name.get(size_of::<u16>()..)).map(wakeup_token);
-        state
-            .wakeups
-            .extend(tokens.map(|token| (token, WaitNotice { token, pause_ms: 0 }.encode())));
+        let notices = tokens.map(|token| (token, WaitNotice { token, pause_ms: 0 }.encode()));
+        state.wakeups.extend(notices);
     }
 }

@@ -60,10 +60,8 @@ fn invite_waiters(
         let Some(position) = key_position(&waiter, key).filter(|_| can_join_txn(name)) else {
             return;
         };
-        notices.push((
-            wakeup_token(name),
-            [INVITED_PREFIX, format!("{position}\r\n").as_bytes()].concat(),
-        ));
+        let notice = [INVITED_PREFIX, format!("{position}\r\n").as_bytes()].concat();
+        notices.push((wakeup_token(name), notice));
     }
 }
 

@@ -1,13 +1,13 @@
-//! Blocking commands. Each blocked client is a *waiter* in the wait queue (*line*) of each of its keys. Calls and
+//! Blocking commands. Each blocked client is a *waiter* in the wait queue of each of its keys. Calls and
 //! records: `schema/collections.md`.
 //!
 //! ```text
-//! BLOCK START id BLPOP k 0 ─▶ nothing there: a waiter, last in the line of k ─▶ +WAITING
+//! BLOCK START id BLPOP k 0 ─▶ nothing there: a waiter, last in the queue of k ─▶ +WAITING
 //! RPUSH k x                ─▶ the same entry runs the waiter's command, and keeps its reply
 //! BLOCK RENEW id BLPOP k 0 ─▶ that reply, or +WAITING again
 //! ```
 //!
-//! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it. A waiter for keys of
+//! Waiters and queues are records of their slot, so they are hashed, snapshotted and moved with it. A waiter for keys of
 //! several slots is queued in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`, and
 //! its gateway continues with `watchers`, which can share one transaction (`shared_pops`).
 //!

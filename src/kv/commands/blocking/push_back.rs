@@ -199,12 +199,9 @@ pub(super) fn capture_pop_origin(
     queue_id: u64,
     serial: u32,
 ) -> Option<PopOrigin> {
-    let returns = space.rules().returns_elements();
-    returns.then(|| PopOrigin {
-        queue_id,
-        expiry: space.expiry(key),
-        order: pop_order(space, serial),
-    })
+    let origin =
+        || PopOrigin { queue_id, expiry: space.expiry(key), order: pop_order(space, serial) };
+    space.rules().returns_elements().then(origin)
 }
 
 fn pop_order(space: &Keyspace<'_>, serial: u32) -> PopOrder {

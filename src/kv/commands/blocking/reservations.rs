@@ -37,10 +37,9 @@ pub(super) fn is_reserved(
     DatabaseKey { database, key }: DatabaseKey<'_>,
 ) -> bool {
     let tables = space.tables();
-    tables
-        .locks_of(Slot::of_key(key), LockKind::Reserved, owner_id(name))
-        .filter_map(|lock| tables.lock_record(lock))
-        .any(|record| record.value().split_first() == Some((&database, key)))
+    let locks = tables.locks_of(Slot::of_key(key), LockKind::Reserved, owner_id(name));
+    let mut records = locks.filter_map(|lock| tables.lock_record(lock));
+    records.any(|record| record.value().split_first() == Some((&database, key)))
 }
 
 pub(super) fn is_reserved_exclusively(space: &Keyspace<'_>, key: &[u8]) -> bool {

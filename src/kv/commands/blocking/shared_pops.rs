@@ -78,12 +78,9 @@ pub(super) fn enqueue_joining_waiter(
         .filter(|(_, pop)| pop.preceding_keys.is_empty() && Slot::of_key(pop.source) == space.slot)
         .ok_or(SYNTAX)?;
     let (queue_id, watcher) = (pop.queue_id(), record_name(id));
+    let source = DatabaseKey { database: pop.database, key: pop.source };
     if !reservations::is_reserved_exclusively(space, pop.source)
-        || reservations::is_reserved(
-            space,
-            &watcher,
-            DatabaseKey { database: pop.database, key: pop.source },
-        )
+        || reservations::is_reserved(space, &watcher, source)
     {
         return Ok(None);
     }
@@ -114,26 +111,22 @@ pub(crate) fn pop_and_serve_waiters(
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let (own_pop, start) = (BlockingPop::parse(space, command).ok_or(SYNTAX)?, reply.len());
+    let (initiator_pop, start) = (BlockingPop::parse(space, command).ok_or(SYNTAX)?, reply.len());
     space.call(command, reply)?;
     // When the gateway only predicts the call's requests, on an empty keyspace, there are no blocked clients to serve.
-    if Slot::of_key(own_pop.source) != space.slot {
+    if Slot::of_key(initiator_pop.source) != space.slot {
         return Ok(());
     }
     reservations::release(space, &record_name(id), [space.slot]);
     // Treat the keys that the pop skipped as empty, because querying them again would cost another round trip.
-    let has_passed = !own_pop.preceding_keys.is_empty()
-        && reply_strings(&reply.bytes_from(start)).first() == Some(&own_pop.source);
-    let empty_keys =
-        own_pop.preceding_keys.iter().filter(|_| has_passed).map(|key| key.to_vec()).collect();
-    let scope = Scope::of(own_pop.database);
-    let progress = SharedPop {
-        initiator_pop: own_pop,
-        empty_keys,
-        lock_owner: owner_id(&record_name(id)),
-        served_count: 0,
-        reply_bytes: 0,
-    };
+    let has_passed = !initiator_pop.preceding_keys.is_empty()
+        && reply_strings(&reply.bytes_from(start)).first() == Some(&initiator_pop.source);
+    let passed_keys = initiator_pop.preceding_keys.iter().filter(|_| has_passed);
+    let empty_keys = passed_keys.map(|key| key.to_vec()).collect();
+    let scope = Scope::of(initiator_pop.database);
+    let lock_owner = owner_id(&record_name(id));
+    let progress =
+        SharedPop { initiator_pop, empty_keys, lock_owner, served_count: 0, reply_bytes: 0 };
     space.in_scope(space.slot, scope, |space| progress.run(space))
 }
 
@@ -189,9 +182,8 @@ impl SharedPop<'_> {
         else {
             return Ok(false);
         };
-        let earlier = JoinRequest::read(&waiter.join_info)
-            .map(|join_info| join_info.earlier_keys)
-            .unwrap_or_default();
+        let join_request = JoinRequest::read(&waiter.join_info);
+        let earlier = join_request.map(|it| it.earlier_keys).unwrap_or_default();
         if (pop.source, pop.database) != (self.initiator_pop.source, self.initiator_pop.database)
             || !pop.preceding_keys.is_empty()
             || pop.destination.is_some() && !waiter.has_joined_transaction()

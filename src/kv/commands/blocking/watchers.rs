@@ -43,9 +43,8 @@ pub(crate) fn watch(
     is_last: bool,
     command: &[&[u8]],
 ) -> Result<Option<usize>, Failure> {
-    let watch = WatchedCommand::parse(space, start_time, command)
-        .filter(|_| id.len() <= ID_BYTES_MAX)
-        .ok_or(MALFORMED)?;
+    let watch = WatchedCommand::parse(space, start_time, command);
+    let watch = watch.filter(|_| id.len() <= ID_BYTES_MAX).ok_or(MALFORMED)?;
     let (name, slots) = (record_name(id), watch.keys.iter().map(|key| Slot::of_key(key)));
     let queue_ids =
         watch.keys.iter().map(|key| queue_id_of(watch.kind, watch.call.scope.database, key));
@@ -228,10 +227,7 @@ pub(super) fn can_join_txn(name: &[u8]) -> bool {
 
 /// Encodes the notice to a watcher that the key at `position` is reserved for it.
 fn reserved_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
-    let head = if space.rules().serves_guests() && can_join_txn(name) {
-        FIRST_WAITER_PREFIX
-    } else {
-        KEY_READY_PREFIX
-    };
+    let can_share = space.rules().serves_guests() && can_join_txn(name);
+    let head = if can_share { FIRST_WAITER_PREFIX } else { KEY_READY_PREFIX };
     [head, format!("{position}\r\n").as_bytes()].concat()
 }

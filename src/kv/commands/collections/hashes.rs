@@ -111,9 +111,8 @@ fn hincrby(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     space.modify(args[1], Hash, |hash| {
         let current = hash.get(args[2]).map_or(Some(0), number::to_i64);
         let current = current.ok_or(static_error("ERR hash value is not an integer"))?;
-        let sum = current
-            .checked_add(by)
-            .ok_or(static_error("ERR increment or decrement would overflow"))?;
+        let overflow = static_error("ERR increment or decrement would overflow");
+        let sum = current.checked_add(by).ok_or(overflow)?;
         hash.put_keep_ttl(args[2], sum.to_string().as_bytes());
         reply.integer(sum);
         Ok(())

@@ -68,11 +68,9 @@ pub(super) fn blocking_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
 pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let kind = elements::kind_of(args.id());
     let ends = if kind == List { LIST_END_KEYWORDS } else { ["MIN", "MAX"] };
-    let (timeout, rest) = if args.command.has(Flags::BLOCKING) {
-        (Some(args[1]), &args[2..])
-    } else {
-        (None, &args[1..])
-    };
+    let is_blocking = args.command.has(Flags::BLOCKING);
+    let (timeout, rest) =
+        if is_blocking { (Some(args[1]), &args[2..]) } else { (None, &args[1..]) };
     let parts = rest[1..].split_at_checked(at_least(1, rest[0], NO_KEYS_ERROR)?);
     let Some((keys, [end, options @ ..])) = parts else { return Err(SYNTAX) };
     let (end, mut count) = (End::parse(end, ends)?, None);

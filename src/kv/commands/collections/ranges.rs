@@ -46,13 +46,8 @@ pub(super) fn zrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let set = space.look_up_collection(args[1], SortedSet)?;
     let ranks = query.ranks(&set);
     let count = ranks.len();
-    elements::reply_list(
-        reply,
-        SortedSet,
-        query.with_scores,
-        count,
-        set.range_directed(ranks, query.reverse),
-    )
+    let members = set.range_directed(ranks, query.reverse);
+    elements::reply_list(reply, SortedSet, query.with_scores, count, members)
 }
 
 pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

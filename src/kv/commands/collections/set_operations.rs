@@ -209,10 +209,8 @@ impl<'a> SetOperation<'a> {
                     lookups += 1;
                     // The error can be dropped: if the work budget is spent, the check after the fold fails too.
                     work::check_limits(0).ok()?;
-                    let found = other
-                        .members
-                        .get(name)
-                        .map(|value| self.weighted_score(other, Element { name, value }));
+                    let element = other.members.get(name).map(|value| Element { name, value });
+                    let found = element.map(|it| self.weighted_score(other, it));
                     match self.operator {
                         SetOperator::Difference => found.is_none().then_some(score),
                         _ => found.map(|found| (self.aggregate)(score, found)),

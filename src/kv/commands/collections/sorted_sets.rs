@@ -98,11 +98,8 @@ impl ZaddOptions {
             ("CH", &mut self.counts_changed),
             ("INCR", &mut self.is_increment),
         ];
-        flags
-            .into_iter()
-            .find(|(name, _)| is_arg(word, name))
-            .map(|(_, flag)| *flag = true)
-            .is_some()
+        let found = flags.into_iter().find(|(name, _)| is_arg(word, name));
+        found.map(|(_, flag)| *flag = true).is_some()
     }
 
     fn validate(self, pairs: usize) -> Outcome {

@@ -111,17 +111,13 @@ pub(super) fn store_dumped_value(
     let postponed =
         sent_at.map(|sent_at| shift_deadlines(space, key, payload, sent_at)).transpose()?.flatten();
     let payload = postponed.as_ref().unwrap_or(payload);
-    run_in_key_slot(
-        space,
-        &[b"RESTORE", key, Decimal::new(*expires_at).as_slice(), payload, b"REPLACE", b"ABSTTL"],
-    )?;
+    let expiry = Decimal::new(*expires_at);
+    run_in_key_slot(space, &[b"RESTORE", key, expiry.as_slice(), payload, b"REPLACE", b"ABSTTL"])?;
     let Some(wanted) = *ttl_ms else { return Ok(()) };
     let tolerance_ms = CLOCK_TOLERANCE_MS
         + i64::try_from(payload.len() / TRANSFER_BYTES_PER_MS).expect("it is in memory");
-    let (right, text) = (
-        wanted - tolerance_ms.min(wanted / TTL_LOSS_DIVISOR)..=wanted + tolerance_ms,
-        Decimal::new(wanted),
-    );
+    let right = wanted - tolerance_ms.min(wanted / TTL_LOSS_DIVISOR)..=wanted + tolerance_ms;
+    let text = Decimal::new(wanted);
     match fetch_ttl(space, key)? {
         Some(..0) => {
             run_in_key_slot(space, &[b"RESTORE", key, text.as_slice(), payload, b"REPLACE"])

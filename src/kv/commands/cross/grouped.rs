@@ -36,10 +36,8 @@ pub(crate) fn run_step<T>(
     step: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
     let dispatcher = std::mem::replace(&mut space.dispatcher, dispatch);
-    space.key_usage.group_step = Some(Box::new(GroupWideStep {
-        writes: prepares.then(Vec::new),
-        ..GroupWideStep::default()
-    }));
+    let group_step = GroupWideStep { writes: prepares.then(Vec::new), ..GroupWideStep::default() };
+    space.key_usage.group_step = Some(Box::new(group_step));
     // The gateway's keyless dry run has its own, smaller work limit.
     if !space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
         work::start_meter(space.work_max() / WORK_LIMIT_DIVISOR, work::policy_for(space.rules()));

@@ -111,10 +111,8 @@ pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Rep
             Some(entry) if space.expired_field_count(key, entry) > 0 => origin.log_position.index,
             entry => last_change_index(space.tables(), origin, slot, entry),
         };
-        call.keys()
-            .map(change_of)
-            .max()
-            .unwrap_or(log_index(origin, space.tables().last_bulk_removal()))
+        let latest = call.keys().map(change_of).max();
+        latest.unwrap_or(log_index(origin, space.tables().last_bulk_removal()))
     });
     write_answer(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();
@@ -169,7 +167,6 @@ fn last_change_index(
 
 /// Returns a key version's log index; 0 for a version from another group, since the slot's arrival is tracked separately.
 fn log_index(origin: LogOrigin, version: u64) -> Index {
-    index_of_version(origin.group, version)
-        .filter(|&index| index <= origin.log_position.index)
-        .unwrap_or_default()
+    let index = index_of_version(origin.group, version);
+    index.filter(|&it| it <= origin.log_position.index).unwrap_or_default()
 }

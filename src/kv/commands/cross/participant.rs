@@ -98,11 +98,8 @@ fn begin_range_prepare(
     {
         return step.refuse(space, Rejection::Locked(conflict), reply).map(|()| None);
     }
-    let mut prepared = PrepareRecord {
-        last_slot: Some(last),
-        locked_keys: None,
-        ..PrepareRecord::new(space, step.transaction, existing.as_ref())
-    };
+    let base = PrepareRecord::new(space, step.transaction, existing.as_ref());
+    let mut prepared = PrepareRecord { last_slot: Some(last), locked_keys: None, ..base };
     let holder = conflict_in_slots(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
     });

@@ -38,10 +38,8 @@ pub(super) fn prefetch_slot_writes<'p>(
 ) {
     let mut fetcher = Prefetcher::new(tables);
     for WriteSet { slot, writes, .. } in parts {
-        fetcher.add(Location::guess_from_call(
-            slot,
-            writes.get(size_of::<u32>()..).unwrap_or_default(),
-        ));
+        let first_call = writes.get(size_of::<u32>()..).unwrap_or_default();
+        fetcher.add(Location::guess_from_call(slot, first_call));
     }
     fetcher.flush();
 }

@@ -96,24 +96,19 @@ impl<'a> WriteSet<'a> {
 
     fn decode(bytes: &mut &'a [u8]) -> Option<Self> {
         let (slot, context) = (take_slot(bytes)?, ExecutionContext::decode(bytes)?);
-        Some(Self {
-            slot,
-            context,
-            position: u32::from_le_bytes(take(bytes)?),
-            writes: take_argument(bytes)?,
-        })
+        let position = u32::from_le_bytes(take(bytes)?);
+        Some(Self { slot, context, position, writes: take_argument(bytes)? })
     }
 }
 
 impl ExecutionContext {
     pub(crate) fn capture(space: &Keyspace<'_>) -> Self {
-        let (seed, string_bytes_max) = (space.log_origin.log_position, space.string_max as u64);
         Self {
             now_ms: space.tables().now_ms(space.slot),
             wall_offset_ms: space.wall_offset(),
-            seed,
+            seed: space.log_origin.log_position,
             seeds_rng_per_slot: space.seeds_rng_per_slot(),
-            string_bytes_max,
+            string_bytes_max: space.string_max as u64,
         }
     }
 
@@ -126,14 +121,9 @@ impl ExecutionContext {
         string_bytes_max: u64,
     ) -> Self {
         // The seed is stored as the log index. Setting its low bit avoids index 0, which means that the context is unset.
-        let position = Position { index: Index(seed | 1), position: 0 };
-        Self {
-            now_ms: unix_ms.saturating_sub_signed(wall_offset_ms),
-            wall_offset_ms,
-            seed: position,
-            seeds_rng_per_slot: false,
-            string_bytes_max,
-        }
+        let seed = Position { index: Index(seed | 1), position: 0 };
+        let now_ms = unix_ms.saturating_sub_signed(wall_offset_ms);
+        Self { now_ms, wall_offset_ms, seed, seeds_rng_per_slot: false, string_bytes_max }
     }
 
     pub(crate) const fn now_ms(self) -> u64 {

@@ -158,13 +158,8 @@ impl CommitAttempt {
             });
         let is_too_large =
             matches!(outcome, Err(Failure::NoMemory(_))) && space.working_memory() > 0;
-        Self {
-            outcome,
-            reply,
-            remote_requests: space.remote_calls.take().expect("it was put there"),
-            key_usage,
-            is_too_large,
-        }
+        let remote_requests = space.remote_calls.take().expect("it was put there");
+        Self { outcome, reply, remote_requests, key_usage, is_too_large }
     }
 
     /// Returns the time window in which the replies of all slots are valid. Ignores a slot whose clock is far ahead.

@@ -42,11 +42,8 @@ impl TxnStep {
         StepHeader { transaction, params, is_grouped }: StepHeader,
         rules: Rules,
     ) -> Self {
-        Self {
-            transaction,
-            params: params.filter(|_| rules.has_transaction_terms()),
-            group_wide: is_grouped,
-        }
+        let params = params.filter(|_| rules.has_transaction_terms());
+        Self { transaction, params, group_wide: is_grouped }
     }
 
     pub(crate) fn is_for_woken_waiter(&self) -> bool {
@@ -65,18 +62,10 @@ impl TxnStep {
         let priority = (self.is_for_woken_waiter() || prepared.last_slot.is_some())
             .then_some(self.transaction.since);
         let lock_requester = LockRequester { owner: Some(self.transaction.nonce), priority };
-        let whole = || {
-            prepared
-                .is_renewed
-                .then_some(KeyLock::of_all_slots(LockMode::Exclusive))
-                .into_iter()
-                .collect()
-        };
-        KeyUsage {
-            lock_requester,
-            owned_locks: prepared.locked_keys.clone().unwrap_or_else(whole),
-            ..KeyUsage::new(LockRole::Transaction)
-        }
+        let all_slots = prepared.is_renewed.then_some(KeyLock::of_all_slots(LockMode::Exclusive));
+        let owned_locks =
+            prepared.locked_keys.clone().unwrap_or_else(|| all_slots.into_iter().collect());
+        KeyUsage { lock_requester, owned_locks, ..KeyUsage::new(LockRole::Transaction) }
     }
 
     /// Sets the record's timestamp to the proposed one, unless the clock skew is too large. Returns whether they match.
@@ -157,10 +146,8 @@ impl TxnStep {
             });
             let waiter = (!self.is_for_woken_waiter() && !key.is_within(&usage.owned_locks))
                 .then(|| position.blocker(tables, key));
-            holder
-                .flatten()
-                .or(waiter.flatten())
-                .map_or(Ok(()), |it| Err(Rejection::Locked(it)))?;
+            let conflict = holder.flatten().or(waiter.flatten());
+            conflict.map_or(Ok(()), |it| Err(Rejection::Locked(it)))?;
         }
         Ok(())
     }
@@ -211,9 +198,6 @@ impl TxnStep {
 pub(crate) fn validity_window(space: &Keyspace<'_>, usage: &KeyUsage) -> ValidityWindow {
     let has_new_keys = usage.keys.borrow().iter().any(|key| !key.is_within(&usage.owned_locks));
     let locked_at = if has_new_keys { space.unix_ms() } else { 0 };
-    ValidityWindow {
-        locked_at,
-        expiry: usage.expiries.get().1,
-        is_dated: usage.has_read_clock.get(),
-    }
+    let (_, expiry) = usage.expiries.get();
+    ValidityWindow { locked_at, expiry, is_dated: usage.has_read_clock.get() }
 }

@@ -41,11 +41,9 @@ pub fn predict_requests(call: &[u8], delegates: Option<&Keepers>) -> Option<Slot
     space.start_work_meter();
     let mut reply = space.new_client_reply(Vec::new());
     let mut run = |space: &mut Keyspace<'_>| run_call(space, &args, &mut reply);
-    let outcome = if delegates.is_some() {
-        grouped::run_step(&mut space, false, run)
-    } else {
-        run(&mut space)
-    };
+    let is_grouped = delegates.is_some();
+    let outcome =
+        if is_grouped { grouped::run_step(&mut space, false, run) } else { run(&mut space) };
     let is_limit = outcome.is_err_and(|it| it.is_limit());
     // Reset the thread's work meter, so that the gateway's other work does not inherit the dry run's small limit.
     meter::begin_call(u64::MAX);

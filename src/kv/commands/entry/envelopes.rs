@@ -38,11 +38,8 @@ pub(super) fn run_step(
         StepCall::Try { header, locks_primary, votes: prepared_replies, delegates, call }
             if is_primary(header.transaction) =>
         {
-            let work = primary::CommitRequest {
-                prepared_replies,
-                record_slots: header.is_grouped.then_some(delegates),
-                call,
-            };
+            let record_slots = header.is_grouped.then_some(delegates);
+            let work = primary::CommitRequest { prepared_replies, record_slots, call };
             primary::try_commit(space, txn_step(header), locks_primary, work, reply)
         }
         StepCall::Hold(header, requests, extent) => {

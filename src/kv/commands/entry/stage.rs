@@ -181,9 +181,8 @@ pub(super) fn stage_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcom
         )));
     }
     // Count slightly less than the reply's length, so that a call which removes a value always has memory to return it.
-    space
-        .budget
-        .check(space.tables().memory() + length.saturating_sub(length / 64) as u64, false)?;
+    let counted_bytes = length.saturating_sub(length / 64) as u64;
+    space.budget.check(space.tables().memory() + counted_bytes, false)?;
     let string = reply.take_parts().into_string();
     let (token, expiry) =
         (new_token(space, owner), space.now_ms() + STAGED_TTL_MS + length as u64 / 1_024);

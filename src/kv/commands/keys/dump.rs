@@ -144,11 +144,8 @@ struct RestoreOptions {
 
 impl RestoreOptions {
     fn parse(words: &[&[u8]]) -> Result<Self, Failure> {
-        let mut options = Self {
-            replaces_existing: false,
-            ttl_format: ExpiryFormat::InMillis,
-            access_stats: None,
-        };
+        let ttl_format = ExpiryFormat::InMillis;
+        let mut options = Self { replaces_existing: false, ttl_format, access_stats: None };
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let mut number = || number::to_i64(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);

@@ -136,10 +136,8 @@ const BY_NOSORT_ARGS: [&[u8]; 2] = [b"BY", b"nosort"];
 
 fn source_collection<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
     let Some(entry) = space.look_up(key) else { return Ok(Collection::new(Kind::List)) };
-    entry
-        .collection()
-        .filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream))
-        .ok_or(WRONG_TYPE)
+    let sortable = entry.collection().filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream));
+    sortable.ok_or(WRONG_TYPE)
 }
 
 impl<'a> SortOptions<'a> {

@@ -43,8 +43,7 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     let mode = LockMode::new(args.command.is_read());
     match &space.slot_range {
-        // Only the primary slot's range needs a lock check, because the other ranges have waited for all their locks to
-        // end.
+        // Only the primary slot's range needs a lock check: the other ranges have waited for their locks to end.
         Some(range) => space.check_lock(KeyLock::of_slot(*range.start(), mode))?,
         None if space.tables().owns_all_slots()
             && !is_planted(PlantedBug::KeyspaceIgnoresHolds) =>

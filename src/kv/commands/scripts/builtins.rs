@@ -49,9 +49,9 @@ fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 
 /// Handles `WAIT` and `WAITAOF`. As in Redis a script does not wait, and counts no replica.
 fn wait(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    args[1..]
-        .iter()
-        .try_for_each(|word| number::parse_u64(word).map(drop).ok_or(NOT_AN_INTEGER))?;
+    for word in &args[1..] {
+        number::parse_u64(word).ok_or(NOT_AN_INTEGER)?;
+    }
     if args.id() == Id::WAITAOF {
         reply.array(2);
         reply.integer(1);

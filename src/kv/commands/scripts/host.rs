@@ -216,12 +216,8 @@ impl ScriptHost<'_, '_> {
             if is_called {
                 let (client, user, reason) = (self.client_id, grants.user, reason.as_bytes());
                 let object = &object[..object.len().min(LONG_KEY_MAX)];
-                self.space.state().script_activity.borrow_mut().push(ScriptNote::Denied {
-                    client,
-                    user,
-                    reason,
-                    object,
-                });
+                let denial = ScriptNote::Denied { client, user, reason, object };
+                self.space.state().script_activity.borrow_mut().push(denial);
             }
             let [user, name] = [grants.user, &name].map(String::from_utf8_lossy);
             let reason = match denial {

@@ -62,7 +62,6 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     meter::charge(SCRIPT_BASE_COST + 30 * rest.len() as u64);
     let (is_undoable, added_data) = (space.is_undoable(), space.adds_data);
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());
-    let collects_garbage = space.rules().collects_garbage();
     let invocation = Invocation {
         source,
         function: (!function.is_empty()).then_some(function),
@@ -71,7 +70,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         seed: seed as u64,
         reply_bytes_max: reply.remaining_bytes(),
         work_max: work_max.unwrap_or(LEGACY_WORK_MAX),
-        collects_garbage,
+        collects_garbage: space.rules().collects_garbage(),
     };
     // As in Redis Cluster, a script may use undeclared keys if this group serves them.
     space.scope.is_across = true;

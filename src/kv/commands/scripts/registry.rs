@@ -38,10 +38,8 @@ pub(crate) fn is_registry_record(name: &[u8], form: Format) -> bool {
 
 /// Handles `REGISTRY_RO`, which looks up stored scripts and function libraries.
 pub(crate) fn handle_read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let scripts: Vec<_> = [LOADED_SCRIPTS_RECORD, EVAL_SCRIPTS_RECORD]
-        .into_iter()
-        .filter_map(|name| space.record(name)?.collection())
-        .collect();
+    let records = [LOADED_SCRIPTS_RECORD, EVAL_SCRIPTS_RECORD].into_iter();
+    let scripts: Vec<_> = records.filter_map(|name| space.record(name)?.collection()).collect();
     let source_of = |sha: &[u8]| scripts.iter().find_map(|it| it.get(&sha.to_ascii_lowercase()));
     match args[1..] {
         [b"SOURCE", sha] => reply.maybe_bulk(source_of(sha)),
@@ -139,18 +137,16 @@ fn add_libraries(
         let (mut names, mut functions) = (BTreeSet::new(), BTreeSet::new());
         for library in all.iter().chain(new) {
             if !names.insert(library[0]) {
+                let name = escape_name(library[0]);
                 return Err(owned_error(format!(
-                    "ERR Library {quote}{}{quote} already exists",
-                    escape_name(library[0])
+                    "ERR Library {quote}{name}{quote} already exists"
                 )));
             }
             if let Some(name) =
                 library[2..].iter().find(|it| !functions.insert(it.to_ascii_lowercase()))
             {
-                return Err(owned_error(format!(
-                    "ERR Function {} already exists",
-                    escape_name(name)
-                )));
+                let name = escape_name(name);
+                return Err(owned_error(format!("ERR Function {name} already exists")));
             }
         }
         Ok(())

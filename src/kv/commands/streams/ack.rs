@@ -73,9 +73,8 @@ impl<'a> NackOptions<'a> {
         while let Some(word) = rest.split_off_first() {
             if let Some(count) = take_value(word, "IDS", &mut rest) {
                 let count = at_least(1, count, "ERR numids must be a positive integer")?;
-                release.ids = rest
-                    .split_off(..count)
-                    .ok_or(static_error("ERR number of IDs doesn't match numids"))?;
+                let mismatch = static_error("ERR number of IDs doesn't match numids");
+                release.ids = rest.split_off(..count).ok_or(mismatch)?;
             } else if let Some(count) = take_value(word, "RETRYCOUNT", &mut rest) {
                 release.delivery_count =
                     Some(parse_u64(count, "ERR Invalid RETRYCOUNT value, must be >= 0")? as u64);

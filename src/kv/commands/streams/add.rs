@@ -84,11 +84,8 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             Some(added) if counts => (added - length) as u64,
             _ => header.removed,
         };
-        stream.set_header(StreamHeader {
-            last_id,
-            max_deleted_id: deleted.unwrap_or(header.max_deleted_id),
-            removed,
-        });
+        let max_deleted_id = deleted.unwrap_or(header.max_deleted_id);
+        stream.set_header(StreamHeader { last_id, max_deleted_id, removed });
         if last_id < header.last_id {
             // The last ID was lowered, so a consumer group may already be past the IDs of future entries.
             stream.mark_entries_skipped(last_id);

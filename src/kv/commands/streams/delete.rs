@@ -88,9 +88,6 @@ fn record_deletions(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool)
     let Some(&highest) = ids.iter().max() else { return };
     let StreamHeader { last_id, max_deleted_id, removed } = stream.header();
     let removed = removed.saturating_add(if counts { ids.len() as u64 } else { 0 });
-    stream.set_header(StreamHeader {
-        last_id,
-        max_deleted_id: max_deleted_id.max(highest),
-        removed,
-    });
+    let max_deleted_id = max_deleted_id.max(highest);
+    stream.set_header(StreamHeader { last_id, max_deleted_id, removed });
 }

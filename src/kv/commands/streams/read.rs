@@ -41,10 +41,8 @@ pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     } else {
         reply.array(count.min(ranks.len()));
     }
-    stream
-        .entries_in(ranks, reverse)
-        .take(count)
-        .try_for_each(|entry| replies::write_entry(entry, reply))
+    let mut entries = stream.entries_in(ranks, reverse).take(count);
+    entries.try_for_each(|entry| replies::write_entry(entry, reply))
 }
 
 /// Handles `XREAD`. Clients resume from the last ID received, so a long reply is truncated rather than rejected.

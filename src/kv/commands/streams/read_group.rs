@@ -50,9 +50,8 @@ struct StreamRead<'a> {
 pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let reader = GroupReader::from_args(space, args)?;
     let sources = reader.query.keys.iter().zip(reader.query.ids);
-    let mut shares = sources
-        .map(|(key, id)| reader.begin_delivery(space, key, id))
-        .collect::<Result<Vec<_>, _>>()?;
+    let shares = sources.map(|(key, id)| reader.begin_delivery(space, key, id));
+    let mut shares = shares.collect::<Result<Vec<_>, _>>()?;
     let (mut found, mut streams) = (space.inner_reply(Vec::new()), 0);
     let (mut unmarked, mut keys) = (0, BTreeSet::new());
     for at in 0..shares.len() {
@@ -112,17 +111,11 @@ pub(crate) fn validate_group_read(
 impl<'a> GroupReader<'a> {
     fn from_args(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let query = ReadQuery::parse(space, args)?;
-        let [group, consumer] = query
-            .group_and_consumer
-            .ok_or(static_error("ERR Missing GROUP option for XREADGROUP"))?;
+        let no_group = static_error("ERR Missing GROUP option for XREADGROUP");
+        let [group, consumer] = query.group_and_consumer.ok_or(no_group)?;
         check_name(consumer)?;
-        Ok(Self {
-            query,
-            group,
-            consumer,
-            unix_ms: space.unix_ms(),
-            reply_budget: space.affordable_reply_bytes(),
-        })
+        let (unix_ms, reply_budget) = (space.unix_ms(), space.affordable_reply_bytes());
+        Ok(Self { query, group, consumer, unix_ms, reply_budget })
     }
 
     fn begin_delivery(
@@ -131,15 +124,13 @@ impl<'a> GroupReader<'a> {
         key: &'a [u8],
         id: &[u8],
     ) -> Result<StreamRead<'a>, Failure> {
-        let (group, after_id) = (self.find_group(space, key)?, history_after(id)?);
-        let (redelivered_ids, new, entries) = (Vec::new(), Vec::new(), Reply::default());
         Ok(StreamRead {
             key,
-            group,
-            after_id,
-            redelivered_ids,
-            new,
-            entries,
+            group: self.find_group(space, key)?,
+            after_id: history_after(id)?,
+            redelivered_ids: Vec::new(),
+            new: Vec::new(),
+            entries: Reply::default(),
             entry_count: 0,
             idle_in_ms: None,
         })

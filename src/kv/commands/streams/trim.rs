@@ -78,21 +78,16 @@ pub(super) fn trim_stream(
     } else {
         let ranks = all.start..all.start + count;
         work::check_trim(stream, count)?;
-        for start in ranks
-            .clone()
-            .step_by(IDS_PER_BATCH)
-            .filter(|_| policy == DeletePolicy::DeleteReferences)
-        {
+        let deletes_references = policy == DeletePolicy::DeleteReferences;
+        for start in ranks.clone().step_by(IDS_PER_BATCH).filter(|_| deletes_references) {
             let ids: Vec<_> = stream.ids_in(start..ranks.end, false).take(IDS_PER_BATCH).collect();
             references.remove_pending(stream, &ids)?;
         }
         stream.remove_entries(ranks, rules);
     }
     if count > 0 {
-        stream.set_header(StreamHeader {
-            removed: header.removed.saturating_add(count as u64),
-            ..header
-        });
+        let removed = header.removed.saturating_add(count as u64);
+        stream.set_header(StreamHeader { removed, ..header });
     }
     Ok(count)
 }

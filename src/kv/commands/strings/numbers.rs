@@ -11,12 +11,10 @@ use crate::calls::{Args, Outcome};
 
 /// Handles `INCR`, `DECR`, `INCRBY` and `DECRBY`.
 pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let by = args.get(2).map_or(Some(1), |by| number::to_i64(by)).ok_or(NOT_AN_INTEGER)?;
-    let by = if matches!(args.id(), Id::DECR | Id::DECRBY) {
-        by.checked_neg().ok_or(static_error("ERR decrement would overflow"))?
-    } else {
-        by
-    };
+    let mut by = args.get(2).map_or(Some(1), |by| number::to_i64(by)).ok_or(NOT_AN_INTEGER)?;
+    if matches!(args.id(), Id::DECR | Id::DECRBY) {
+        by = by.checked_neg().ok_or(static_error("ERR decrement would overflow"))?;
+    }
     let current = space.value(args[1])?.map_or(Some(0), |text| number::to_i64(text.as_short()?));
     let current = current.ok_or(NOT_AN_INTEGER)?;
     let overflow = static_error("ERR increment or decrement would overflow");

@@ -138,10 +138,8 @@ fn an_undone_transaction_leaves_no_trace() {
             let mut words = random_transaction(&mut random);
             words.push(too_long.clone());
             let reply = host.call(&words);
-            assert!(
-                reply.starts_with("-EXECABORT Transaction discarded because of: string"),
-                "{reply}"
-            );
+            let expected = "-EXECABORT Transaction discarded because of: string";
+            assert!(reply.starts_with(expected), "{reply}");
             assert_eq!(host.fingerprint(), before, "seed {seed}, round {round}");
             assert_eq!((host.machine.take_events(), host.machine.take_wakeups()), (vec![], vec![]));
             let changes = host.machine.take_changes();

@@ -21,11 +21,8 @@ fn random_write(host: &mut TestHost, rng: &mut fastrand::Rng) {
     let (key, other, number) = (rng.u8(..6), rng.u8(..6), rng.u32(..1_500));
     if rng.u8(..4) == 0 {
         let command = ["RPUSH", "LPUSH", "SADD", "HSET", "ZADD", "HDEL", "ZREM"][rng.usize(..7)];
-        send_with_numbers(
-            host,
-            &format!("{command} {{t}}{key}"),
-            number..number + (2 << rng.u8(..10)),
-        );
+        let numbers = number..number + (2 << rng.u8(..10));
+        send_with_numbers(host, &format!("{command} {{t}}{key}"), numbers);
         return;
     }
     let commands = "LPOP A 30;SPOP A 9;ZPOPMAX A 9;LINSERT A AFTER N x;LTRIM A 3 N;LSET A N y;LREM A 0 N;\
@@ -175,10 +172,8 @@ fn every_type_survives_dump_and_restore() {
         let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}a"])).unwrap();
         let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
         assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}b", b"70", payload]), "+OK");
-        assert_eq!(
-            (host.send("DUMP {t}b"), host.send("PTTL {t}b")),
-            (reply_text(&reply), ":70".into())
-        );
+        assert_eq!(host.send("DUMP {t}b"), reply_text(&reply));
+        assert_eq!(host.send("PTTL {t}b"), ":70");
     }
 }
 

@@ -213,11 +213,8 @@ fn stamp_changes_when_a_key_is_created_and_deleted() {
     assert!(absent != present && host.version_stamp("MGET o") != present);
     host.send_remote("DEL o");
     assert_ne!(host.version_stamp("MGET o"), absent);
-    assert_ne!(
-        host.clone_via_snapshot().version_stamp("MGET o"),
-        absent,
-        "a new replica knows of no removal"
-    );
+    let replica = host.clone_via_snapshot();
+    assert_ne!(replica.version_stamp("MGET o"), absent, "a new replica knows of no removal");
 }
 
 #[test]
@@ -234,10 +231,8 @@ fn abort_is_final_even_if_the_gateway_cached_a_higher_fence() {
 #[test]
 fn blocking_command_is_resent_if_its_second_slot_is_locked() {
     let commands = ["BLPOP {t}a o 1", "BLMOVE {t}a o LEFT LEFT 1", "BRPOPLPUSH {t}a o 1"];
-    for (version, command) in [ClusterVersion::FOURTH, ClusterVersion::NEWEST]
-        .into_iter()
-        .flat_map(|version| commands.map(|command| (version, command)))
-    {
+    let versions = [ClusterVersion::FOURTH, ClusterVersion::NEWEST].into_iter();
+    for (version, command) in versions.flat_map(|it| commands.map(|command| (it, command))) {
         let (mut host, mut leader) =
             (TestHost::at_version(version), Coordinator::new(5, &["DEL o"]));
         assert!(host.send(&format!("BLOCK START old ACROSS {command}")).starts_with("+WAITING"));

@@ -240,9 +240,7 @@ fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
         assert!(!is_invalid(ClusterVersion::SIXTH, read), "{read}");
     }
     for read in ["TTL o", "PEXPIRETIME o", "PTTL p"] {
-        assert!(
-            !is_invalid(ClusterVersion::NEWEST, read),
-            "{read} has the same reply at both dates"
-        );
+        let is_valid = !is_invalid(ClusterVersion::NEWEST, read);
+        assert!(is_valid, "{read} has the same reply at both dates");
     }
 }

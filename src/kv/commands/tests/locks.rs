@@ -136,11 +136,8 @@ fn overlapping_locks_do_not_starve_a_slot_migration() {
 fn unused_reservation_passes_to_the_next_watcher() {
     let mut host = TestHost::new();
     for (id, start_time) in [(b"1", [1; 8]), (b"2", [2; 8])] {
-        let answer = host.step(
-            other(),
-            &LockOp::Watch.encode(&[id, &start_time, &[9; 8], b"BLPOP", b"o", b"0"]),
-        );
-        assert!(answer.starts_with(WAITING_PREFIX));
+        let watch = LockOp::Watch.encode(&[id, &start_time, &[9; 8], b"BLPOP", b"o", b"0"]);
+        assert!(host.step(other(), &watch).starts_with(WAITING_PREFIX));
     }
     host.send_remote("RPUSH o x");
     let mut woken = Vec::new();

@@ -175,10 +175,8 @@ fn a_group_of_version_3_loads_no_long_string() {
     let mut source = TestHost::new();
     source.send("SETBIT {t}a 99999999 1");
     let chunk = source.export().all_chunks(Index::ZERO).next_piece(1).unwrap();
-    assert_eq!(
-        TestHost::at_version(ClusterVersion::THIRD).load_chunk(&chunk),
-        "-ERR bad piece: it has format 4; this version reads formats 2 and 3"
-    );
+    let reply = TestHost::at_version(ClusterVersion::THIRD).load_chunk(&chunk);
+    assert_eq!(reply, "-ERR bad piece: it has format 4; this version reads formats 2 and 3");
 }
 
 #[test]

@@ -10,9 +10,8 @@ use super::*;
 const STAGING_OWNER: Owner = [5; 8];
 
 fn random_bytes(length: usize) -> Vec<u8> {
-    let mut random = fastrand::Rng::with_seed(length as u64);
     let mut bytes = vec![0; length];
-    random.fill(&mut bytes);
+    fastrand::Rng::with_seed(length as u64).fill(&mut bytes);
     bytes
 }
 
@@ -129,10 +128,8 @@ fn upload_without_enough_memory_is_rejected_at_open() {
     let mut host = TestHost::new();
     let open = |length: usize| Stage::Open(length as u64).to_call();
     assert_eq!(host.call_chunked_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
-    assert_eq!(
-        host.call_chunked_within(u64::MAX, &open(LONG_CALL_MAX + 1)),
-        Err(Status::ValueTooLarge)
-    );
+    let too_long = open(LONG_CALL_MAX + 1);
+    assert_eq!(host.call_chunked_within(u64::MAX, &too_long), Err(Status::ValueTooLarge));
     // Staged chunks may use the memory reserve, but the value that they store may not.
     let token = host.stage(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
     let run = Stage::Run(&token, Envelope::default()).to_call();

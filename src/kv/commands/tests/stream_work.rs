@@ -38,52 +38,45 @@ fn create_backlog(count: usize) -> TestHost {
 
 #[test]
 fn finding_idle_entries_does_not_scan_the_backlog() {
-    assert_work_scales(
-        create_backlog,
-        &[
-            "XPENDING {t}s g IDLE 90000 - + 10",
-            "XPENDING {t}s g IDLE 90000 - + 10 even",
-            "XPENDING {t}s g IDLE 1000 - + 10 odd",
-            "XPENDING {t}s g IDLE 1000 100 + 10 even",
-            "XREADGROUP GROUP g c CLAIM 90000 STREAMS {t}s >",
-            "XREADGROUP GROUP g c COUNT 10 CLAIM 1000 STREAMS {t}s >",
-            "XAUTOCLAIM {t}s g c 90000 - COUNT 10",
-            "XREADGROUP GROUP g odd COUNT 10 STREAMS {t}s 0",
-        ],
-    );
+    let commands = [
+        "XPENDING {t}s g IDLE 90000 - + 10",
+        "XPENDING {t}s g IDLE 90000 - + 10 even",
+        "XPENDING {t}s g IDLE 1000 - + 10 odd",
+        "XPENDING {t}s g IDLE 1000 100 + 10 even",
+        "XREADGROUP GROUP g c CLAIM 90000 STREAMS {t}s >",
+        "XREADGROUP GROUP g c COUNT 10 CLAIM 1000 STREAMS {t}s >",
+        "XAUTOCLAIM {t}s g c 90000 - COUNT 10",
+        "XREADGROUP GROUP g odd COUNT 10 STREAMS {t}s 0",
+    ];
+    assert_work_scales(create_backlog, &commands);
 }
 
 #[test]
 fn entries_that_all_have_been_claimed_or_trimmed_are_not_looked_at_again() {
-    assert_work_scales(
-        |count| {
-            let mut host = create_backlog(count);
-            run_repeatedly(&mut host, count / 100, "XAUTOCLAIM {t}s g even 1 #00 JUSTID");
-            host.assert_replies(&format!("XTRIM {{t}}s MAXLEN 100 => :{}", count - 100));
-            host
-        },
-        &[
-            "XPENDING {t}s g IDLE 1 100 + 10",
-            "XREADGROUP GROUP g c COUNT 10 CLAIM 0 STREAMS {t}s >",
-        ],
-    );
+    let claimed_and_trimmed = |count: usize| {
+        let mut host = create_backlog(count);
+        run_repeatedly(&mut host, count / 100, "XAUTOCLAIM {t}s g even 1 #00 JUSTID");
+        host.assert_replies(&format!("XTRIM {{t}}s MAXLEN 100 => :{}", count - 100));
+        host
+    };
+    let commands =
+        ["XPENDING {t}s g IDLE 1 100 + 10", "XREADGROUP GROUP g c COUNT 10 CLAIM 0 STREAMS {t}s >"];
+    assert_work_scales(claimed_and_trimmed, &commands);
 }
 
 #[test]
 fn trimming_passes_over_protected_entries() {
-    assert_work_scales(
-        create_backlog,
-        &[
-            "XTRIM {t}s MAXLEN 0 ACKED",
-            "XACK {t}s g 7 200",
-            "XTRIM {t}s MAXLEN 0 ACKED",
-            "XACK {t}s g 3",
-            "XADD {t}s ACKED MAXLEN 10 * f v",
-            "XTRIM {t}s MINID 50 KEEPREF",
-            "XTRIM {t}s MINID 100 DELREF",
-            "XDELEX {t}s ACKED IDS 1 150",
-        ],
-    );
+    let commands = [
+        "XTRIM {t}s MAXLEN 0 ACKED",
+        "XACK {t}s g 7 200",
+        "XTRIM {t}s MAXLEN 0 ACKED",
+        "XACK {t}s g 3",
+        "XADD {t}s ACKED MAXLEN 10 * f v",
+        "XTRIM {t}s MINID 50 KEEPREF",
+        "XTRIM {t}s MINID 100 DELREF",
+        "XDELEX {t}s ACKED IDS 1 150",
+    ];
+    assert_work_scales(create_backlog, &commands);
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! UNWATCH (k sign)*  ──▶ no EXEC will come
 //! ```
 //!
-//! A sign is the version of the key, or the mark that its absence has (`marks`). No sign is ever reused: versions name
+//! A sign is the version of the key, or a mark if the key is absent (`watch_marks`). No sign is ever reused: versions name
 //! the group and the entry of a change, marks their command's place in it too. Outside database 0 it begins with the
 //! database and its stored number, which `SWAPDB` changes. A hash's sign ends with the number of fields that have
 //! expired but are not removed yet, if there are any.

@@ -93,9 +93,8 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         scan_state.prefetch_listed(run, &keys)?;
         pushed_keys.track(run, args, is_one_slot)?;
         if is_one_slot {
-            return run
-                .execute(space.scope.database, args)
-                .map(|response| reply.push_raw(&response));
+            let response = run.execute(space.scope.database, args);
+            return response.map(|it| reply.push_raw(&it));
         }
         if split_handler.is_some() {
             return run.fetch(&keys, Queries::new());
@@ -127,10 +126,8 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         groups.link.0.borrow_mut().is_transaction = true;
         watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
         for [key, token] in &watched {
-            push_query(
-                queries.entry(groups.slot_of(key)).or_default(),
-                &[QUERY_CHECK_WATCH, key, token],
-            );
+            let slot_queries = queries.entry(groups.slot_of(key)).or_default();
+            push_query(slot_queries, &[QUERY_CHECK_WATCH, key, token]);
         }
         let replies = groups.query(ReadView::Committed, queries)?.into_iter().flat_map(|it| it.1);
         for ([key, token], response) in watched.iter().zip(replies) {

@@ -223,14 +223,8 @@ fn validate_and_commit(
     let (read_sets, timestamp, writers) =
         (run.read_sets(), run.groups.timestamp(), run.groups.written_slots.clone());
     let payloads = run.into_participants().into_prepare_bodies(read_sets);
-    link.await_gateway(Cue::Commit(CommitPlan {
-        payloads,
-        writers,
-        commit_calls,
-        timestamp,
-        is_stale,
-    }))
-    .is_err()
+    let plan = CommitPlan { payloads, writers, commit_calls, timestamp, is_stale };
+    link.await_gateway(Cue::Commit(plan)).is_err()
 }
 
 impl RunInput<'_> {

@@ -143,13 +143,8 @@ impl QueryHeader {
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (context, copy_id) = (ExecutionContext::decode(bytes)?, take_word(bytes)?);
         let (request_count, [flags]) = (u32::from_le_bytes(take(bytes)?), take(bytes)?);
-        Some(Self {
-            context,
-            copy_id,
-            request_count,
-            keep_copy: flags & 1 != 0,
-            has_more: flags & 2 != 0,
-        })
+        let (keep_copy, has_more) = (flags & 1 != 0, flags & 2 != 0);
+        Some(Self { context, copy_id, request_count, keep_copy, has_more })
     }
 }
 
@@ -169,12 +164,10 @@ impl KeySummary {
     /// Describes a key, with its values if they cost no more than `bytes_max` together.
     pub(super) fn new(tables: &SlotTables, queried_slot: Slot, key: &[u8], bytes_max: u64) -> Self {
         let (slot, offsets) = (Slot::of_key(key), tables.offsets());
+        let removals = [tables.last_bulk_removal(), tables.last_removal_version(slot)];
         let mut all = Self {
             hash: hash_key(tables, key),
-            removal_hash: content_hash::of_counters(
-                tables.context().rules,
-                [tables.last_bulk_removal(), tables.last_removal_version(slot)],
-            ),
+            removal_hash: content_hash::of_counters(tables.context().rules, removals),
             valid_interval: [0, u64::MAX],
             size: 0,
             skew_ms: offsets.get(slot) - offsets.get(queried_slot),

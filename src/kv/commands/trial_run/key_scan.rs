@@ -154,11 +154,8 @@ impl KeyScanState {
         };
         self.listed_keys.drain(..at);
         run.evict_keys(2 * CACHED_KEYS_MAX);
-        let next = self
-            .listed_keys
-            .iter()
-            .chain(self.buffer.iter().map(|(_, key)| key))
-            .take(FETCH_BATCH_KEYS);
+        let buffered = self.buffer.iter().map(|(_, key)| key);
+        let next = self.listed_keys.iter().chain(buffered).take(FETCH_BATCH_KEYS);
         let all: Vec<_> = next.map(Vec::as_slice).chain(keys.iter().copied()).collect();
         run.fetch(&all, Queries::new())
     }

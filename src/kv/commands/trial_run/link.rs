@@ -51,7 +51,7 @@ pub(super) struct LinkState {
 pub(super) struct GatewayLink(pub(super) Rc<RefCell<LinkState>>);
 
 impl GatewayLink {
-    /// Suspends the run until the gateway has performed the request `request`.
+    /// Suspends the run until the gateway has performed `request`.
     pub(super) fn await_gateway(&self, request: Cue) -> Result<SlotPayloads, Failure> {
         self.0.borrow_mut().request = Some(request);
         meter::pause();

@@ -1,11 +1,11 @@
-//! A *rehearsal* is a trial run of a cross-group call at its gateway, on copies of its keys. The groups then commit its
+//! A *trial run* executes a cross-group call at its gateway, on copies of its keys. The groups then commit its
 //! writes (`schema/across.md`). So a script sees only real replies, and no group runs it.
 //!
 //! ```text
 //! gateway                                          owner of a key
-//! dispatch ─▶ run ── small value: a copy here ◀─── scratch: FETCH      reads, which take no locks
-//!              │  └─ large value: the command ───▶ scratch: RUN        on a copy that shares its nodes
-//!              └─ all keys and writes ───────────▶ prepare             locks, compares, and tries the writes out
+//! dispatch ─▶ run ── small value: a copy here ◀─── query_handler: FETCH   reads, which take no locks
+//!              │  └─ large value: the command ───▶ query_handler: RUN     on a copy that shares its nodes
+//!              └─ all keys and writes ───────────▶ prepare                locks, compares, and tries the writes out
 //! ```
 //!
 //! **Invariant:** a reply counts only if, at one moment, every key that the run has used was as the run found it. Writes

@@ -81,10 +81,8 @@ impl MultiSlotExecutor<'_> {
     }
 
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
-        self.state.tables.set_log_context(LogContext {
-            version: WRITTEN_KEY_VERSION,
-            ..self.state.tables.context()
-        });
+        let context = LogContext { version: WRITTEN_KEY_VERSION, ..self.state.tables.context() };
+        self.state.tables.set_log_context(context);
         self.keyspace().dispatch(args, reply)
     }
 

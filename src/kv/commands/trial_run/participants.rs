@@ -111,19 +111,17 @@ impl Participants {
     /// Creates the participant set for a new attempt. `retries`: the count of earlier attempts.
     pub(super) fn new(link: GatewayLink, config: TrialRunConfig, retries: u32) -> Self {
         let last_copy_id = content_hash::of_words(config.nonce, &[retries.into()]);
-        let (by_slot, written_slots, timestamp, write_bytes, is_stale) = Default::default();
-        let limits = Limits { work_max: u64::MAX, ..Limits::STANDARD };
         Self {
             link,
             config,
-            by_slot,
-            written_slots,
-            timestamp,
-            write_bytes,
-            limits,
+            by_slot: BTreeMap::new(),
+            written_slots: Vec::new(),
+            timestamp: None,
+            write_bytes: 0,
+            limits: Limits { work_max: u64::MAX, ..Limits::STANDARD },
             last_copy_id,
             retries,
-            is_stale,
+            is_stale: false,
         }
     }
 
@@ -163,10 +161,8 @@ impl Participants {
         let clock = self.by_slot.get(&slot).and_then(|it| it.clock);
         let (unix_ms, ahead) =
             clock.zip(self.timestamp).map_or((0, 0), |(clock, (unix_ms, first))| {
-                (
-                    if clock.agrees_with(first) { unix_ms } else { clock.unix_ms },
-                    clock.wall_offset_ms - offset,
-                )
+                let unix_ms = if clock.agrees_with(first) { unix_ms } else { clock.unix_ms };
+                (unix_ms, clock.wall_offset_ms - offset)
             });
         // Each slot numbers its writes from 0, so with one seed all slots would draw the same numbers.
         let seed = content_hash::of_words(0, &[self.config.nonce, slot.number().into()]);
@@ -179,9 +175,8 @@ impl Participants {
         if self.timestamp.is_none() || self.has_ranges() || self.retries >= TIMESTAMP_RETRIES_MAX {
             return 0;
         }
-        self.by_slot
-            .get(&slot)
-            .map_or(0, |it| it.read_at.saturating_sub(self.context(slot, 0).unix_ms()))
+        let participant = self.by_slot.get(&slot);
+        participant.map_or(0, |it| it.read_at.saturating_sub(self.context(slot, 0).unix_ms()))
     }
 
     /// Records a write and its reply. `is_replayed`: the write was already applied to the slot's scratch copy.
@@ -225,10 +220,8 @@ impl Participants {
             let scratch = own.scratch_copy.map_or(0, |(number, _)| number);
             self.link.leases().mark_in_commit_plan(scratch);
             head.extend([own.writes_digest, scratch].into_iter().flat_map(u64::to_le_bytes));
-            (
-                slot,
-                call_of([PLAN, &head, &read_sets.remove(&slot).unwrap_or_default(), &own.writes]),
-            )
+            let read_set = read_sets.remove(&slot).unwrap_or_default();
+            (slot, call_of([PLAN, &head, &read_set, &own.writes]))
         });
         parts.collect()
     }

@@ -207,12 +207,9 @@ impl QueryHandler<'_> {
                 for ordinal in number(first)?.. {
                     let Some(write) = take_argument(&mut writes) else { break };
                     space.start_work_meter();
-                    self.with_copy(space, |copy| execute_request(copy, ordinal, write)).map_err(
-                        |it| {
-                            // The write has succeeded before, so an error means that a key has changed.
-                            if it.is_limit() { it } else { STALE_QUERY_ERROR }
-                        },
-                    )?;
+                    // The write has succeeded before, so an error means that a key has changed.
+                    self.with_copy(space, |copy| execute_request(copy, ordinal, write))
+                        .map_err(|it| if it.is_limit() { it } else { STALE_QUERY_ERROR })?;
                 }
                 return Ok(None);
             }
@@ -248,11 +245,9 @@ impl QueryHandler<'_> {
 
     fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
         self.scratch.tables.get_or_insert_with(|| {
-            let mut tables = if self.locked_range.is_some() {
-                space.tables().fork()
-            } else {
-                SlotTables::new_scratch()
-            };
+            let has_range = self.locked_range.is_some();
+            let mut tables =
+                if has_range { space.tables().fork() } else { SlotTables::new_scratch() };
             tables.set_log_context(LogContext { rules: space.rules(), ..LogContext::default() });
             tables
         })

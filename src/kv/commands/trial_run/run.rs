@@ -121,28 +121,17 @@ pub(super) fn run_unmetered<T>(work: impl FnOnce() -> T) -> T {
 
 impl Trial {
     pub(super) fn new(groups: Participants) -> Self {
-        let (
-            keys,
-            key_bytes,
-            read_ahead,
-            unvalidated_keys,
-            reply_bytes,
-            database_mask,
-            growth_bytes,
-            read_count,
-        ) = Default::default();
-        let copies = empty_state(groups.config.rules, 0);
         Self {
+            copies: empty_state(groups.config.rules, 0),
             groups,
-            keys,
-            key_bytes,
-            copies,
-            read_ahead,
-            unvalidated_keys,
-            reply_bytes,
-            database_mask,
-            growth_bytes,
-            read_count,
+            keys: BTreeMap::new(),
+            key_bytes: 0,
+            read_ahead: ReadAhead::default(),
+            unvalidated_keys: Vec::new(),
+            reply_bytes: 0,
+            database_mask: 0,
+            growth_bytes: 0,
+            read_count: 0,
             is_moving_element: false,
         }
     }
@@ -230,23 +219,21 @@ impl Trial {
         let replies = self.groups.query(target, queries)?.into_iter().flat_map(|(_, it)| it);
         for (key, response) in keys.into_iter().zip(replies) {
             let found = KeySummary::decode(&response?).ok_or(MALFORMED)?;
-            let KeySummary { hash, removal_hash: removals, db_mask, skew_ms: offset, .. } = found;
-            let (is_loaded, remote_cost) = (self.groups.has_ranges(), Some((0, 0)));
             let read_lag_ms = if found.valid_interval[1] == u64::MAX {
                 0
             } else {
                 self.groups.read_lag_ms(self.groups.slot_of(key))
             };
             let info = KeyInfo {
-                state_hash: hash,
-                slot_removal_hash: removals,
-                database_mask: db_mask,
-                clock_offset: offset,
+                state_hash: found.hash,
+                slot_removal_hash: found.removal_hash,
+                database_mask: found.db_mask,
+                clock_offset: found.skew_ms,
                 read_lag_ms,
                 is_used: false,
-                is_loaded,
+                is_loaded: self.groups.has_ranges(),
                 is_large: !found.has_all_values(),
-                remote_cost,
+                remote_cost: Some((0, 0)),
             };
             self.keys.insert(key.to_vec(), info);
             self.key_bytes += KEY_INFO_BYTES + key.len();
@@ -499,9 +486,8 @@ impl Trial {
         if is_first {
             self.queue_key_loads(&[source]);
         }
-        let (mut replies, scratch) = self
-            .groups
-            .query_scratch(slot, encode_query(&[QUERY_VALUE_CHUNK, key, &[database]]))?;
+        let query = encode_query(&[QUERY_VALUE_CHUNK, key, &[database]]);
+        let (mut replies, scratch) = self.groups.query_scratch(slot, query)?;
         let response = replies.pop().ok_or(MALFORMED)??;
         let mut rest = &response[..];
         let part = ValueChunk::take(&mut rest);
@@ -541,10 +527,9 @@ impl Trial {
         self.drop_copy(key, found.size);
         if found.has_all_values() {
             self.key_info_mut(key).remote_cost = None;
-            found
-                .values
-                .iter()
-                .try_for_each(|(database, part)| self.put_chunk(key, *database, part))?;
+            for (database, part) in &found.values {
+                self.put_chunk(key, *database, part)?;
+            }
         }
         self.check_memory(0)
     }
@@ -605,11 +590,8 @@ impl Trial {
         for key in &keys {
             push_query(queries.entry(Slot::of_key(key)).or_default(), &[QUERY_CHECK_KEY, key]);
         }
-        let replies = self
-            .groups
-            .query(ReadView::LatestCommitted, queries)?
-            .into_iter()
-            .flat_map(|(_, it)| it);
+        let by_slot = self.groups.query(ReadView::LatestCommitted, queries)?;
+        let replies = by_slot.into_iter().flat_map(|(_, it)| it);
         for (key, response) in keys.iter().zip(replies) {
             let (found, info) = (KeySummary::decode(&response?).ok_or(MALFORMED)?, &self.keys[key]);
             // A missing key has no version but may have been created and deleted, so the slot's removal stamp is compared.

@@ -49,10 +49,8 @@ pub(super) fn transfer_value(
         let is_first = encoded.encoding.is_empty();
         let (part, now_ms) = match source {
             ValueLocation::Local(entry, now_ms) => {
-                let found = entry
-                    .as_ref()
-                    .zip(at)
-                    .map(|(it, at)| run_unmetered(|| ValueChunk::new(it, at)));
+                let remaining = entry.as_ref().zip(at);
+                let found = remaining.map(|(it, at)| run_unmetered(|| ValueChunk::new(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
                 (found.map(|it| it.0).zip(entry.as_ref().map(|it| entry_cost(it).actual)), *now_ms)
             }
@@ -81,10 +79,8 @@ pub(super) fn transfer_value(
         encoded.encoding = STAGED_ENCODING.to_vec();
         if is_last {
             run.groups.participant(slot).staged_value_count += 1;
-            return Ok(EncodedValue {
-                value: staged_value_name(run.groups.config.nonce, number),
-                ..encoded
-            });
+            let value = staged_value_name(run.groups.config.nonce, number);
+            return Ok(EncodedValue { value, ..encoded });
         }
     }
 }

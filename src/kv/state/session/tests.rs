@@ -37,10 +37,8 @@ fn sequences_below_the_window_are_forgotten_and_above_it_refused() {
 fn results_are_found_whatever_the_order_they_came_in() {
     let mut session = new_session(1);
     for sequence in [3, 1, 7, 2] {
-        session.cache_result(
-            Sequence(sequence),
-            cached_result(i64::try_from(sequence).expect("small")),
-        );
+        let result = cached_result(i64::try_from(sequence).expect("small"));
+        session.cache_result(Sequence(sequence), result);
     }
     assert_eq!(session.begin_batch(Sequence(3), NOW), 2);
     let mut found = Vec::new();

@@ -182,9 +182,8 @@ impl<'a> Parser<'a, '_> {
                 (b'"', _) => return Ok(Cow::Owned(text)),
                 (EOF, _) => return Err("unexpected end of string"),
                 (_, b'u') => {
-                    let units = [self.offset, self.offset + 6]
-                        .into_iter()
-                        .map_while(|at| self.parse_unicode_escape(at));
+                    let offsets = [self.offset, self.offset + 6];
+                    let units = offsets.into_iter().map_while(|at| self.parse_unicode_escape(at));
                     let Some(Ok(character)) = char::decode_utf16(units).next() else {
                         return Err("invalid unicode escape code");
                     };

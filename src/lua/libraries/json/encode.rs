@@ -115,10 +115,8 @@ impl<'a> Encoder<'a, '_> {
     fn format_number(&self, number: f64) -> Result<String> {
         let precision = self.settings.precision;
         // With reduced precision, integers also take the slow formatting path, so they are charged like fractions.
-        self.meter.charge(
-            number::format_cost(if precision < number::SIGNIFICANT_DIGITS { 0.5 } else { number }),
-            0,
-        )?;
+        let charged_as = if precision < number::SIGNIFICANT_DIGITS { 0.5 } else { number };
+        self.meter.charge(number::format_cost(charged_as), 0)?;
         match self.settings.encode_invalid {
             Toggle::Off if !number.is_finite() => {
                 Err(serialise_error("number", "must not be NaN or Inf"))

@@ -298,11 +298,9 @@ impl Collection<'_> {
 
 #[inline]
 fn decode_entry<'a>(names: &mut NameResolver<'a>, item: Item<'a>) -> StreamEntry<'a> {
-    let fields = if is_packed(item.name) {
-        names.fields(item.value)
-    } else {
-        EntryFields::from_unpacked(item.value)
-    };
+    let Item { name, value, .. } = item;
+    let fields =
+        if is_packed(name) { names.fields(value) } else { EntryFields::from_unpacked(value) };
     StreamEntry { id: entry_id_of(item), fields }
 }
 

@@ -115,9 +115,8 @@ impl Collection<'_> {
     }
 
     fn field_name_page(&self, number: u64) -> &[u8] {
-        let newest = NAME_PAGES
-            .get_unmetered(self, NEWEST_PAGE_KEY)
-            .filter(|it| take_varint(&mut &**it) == number);
+        let newest = NAME_PAGES.get_unmetered(self, NEWEST_PAGE_KEY);
+        let newest = newest.filter(|it| take_varint(&mut &**it) == number);
         newest.or_else(|| NAME_PAGES.get_unmetered(self, &number.to_be_bytes())).unwrap_or_default()
     }
 }

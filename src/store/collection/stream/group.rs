@@ -85,11 +85,9 @@ impl Collection<'_> {
         rules: Rules,
     ) -> Group {
         let number = group_of(self.at(self.len() - 1)).saturating_add(1);
-        let table_layout = if rules.searches_pending_entries() {
-            TableLayout::TimeSearchable
-        } else {
-            TableLayout::Plain
-        };
+        let is_searchable = rules.searches_pending_entries();
+        let table_layout =
+            if is_searchable { TableLayout::TimeSearchable } else { TableLayout::Plain };
         let group = Group { last_id, entries_read, number, table_layout, ..Group::decode(&[]) };
         if group.is_time_searchable() && last_id == StreamId::ZERO {
             self.mark_untrimmable(&[], StreamId::MAX);
@@ -107,11 +105,8 @@ impl Collection<'_> {
         let layout = group.table_layout as u64;
         let numbers =
             [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserted_rows];
-        GROUP_DIRECTORY.put_numbers(
-            self,
-            name,
-            &numbers[..7 + usize::from(group.is_time_searchable())],
-        );
+        let count = 7 + usize::from(group.is_time_searchable());
+        GROUP_DIRECTORY.put_numbers(self, name, &numbers[..count]);
     }
 
     /// Removes a group with its consumers and pending entries.

@@ -49,9 +49,8 @@ impl LagCounters {
         if self.length == 0 || group.last_id.max(self.header.max_deleted_id) < self.first_id {
             return Some(self.length.cast_signed());
         }
-        let read = self
-            .reliable_entries_read(group)
-            .or_else(|| self.entries_added_up_to(group.last_id))?;
+        let recorded = self.reliable_entries_read(group);
+        let read = recorded.or_else(|| self.entries_added_up_to(group.last_id))?;
         Some(self.entries_added().wrapping_sub(read).cast_signed())
     }
 

@@ -100,9 +100,8 @@ impl Group {
     /// The highest ID that is pending.
     pub fn last_pending(&self, stream: &Collection<'_>) -> Option<StreamId> {
         let acknowledged = self.deferred_acks(stream);
-        self.id_table()
-            .last_matching(stream, |row| !acknowledged.contains(row_id(row)))
-            .map(|row| row_id(&row))
+        let last = self.id_table().last_matching(stream, |row| !acknowledged.contains(row_id(row)));
+        last.map(|row| row_id(&row))
     }
 
     /// Returns the IDs of one consumer's pending entries, starting at `first`.
@@ -302,9 +301,8 @@ impl Group {
         while let Some(first) = next {
             let rows = self.id_table().rows_from(stream, first.parts()).take(INDEX_BATCH_SIZE);
             let mut timed: RowChanges<4> = rows.map(|row| (time_row(row), true)).collect();
-            next = timed
-                .last()
-                .and_then(|&([.., ms, sequence], _)| StreamId::new(ms, sequence).next());
+            let last_id = timed.last().map(|&([.., ms, sequence], _)| StreamId::new(ms, sequence));
+            next = last_id.and_then(StreamId::next);
             apply_changes(stream, self.time_table(), &mut timed);
         }
     }

@@ -63,13 +63,11 @@ impl Collection<'_> {
         }
         let ids: Vec<_> =
             source.pending.iter().map(|it| it.id).inspect(|_| sunstar_meter::tick(1)).collect();
-        let mut deliveries = source.pending.iter().map(
-            |&PendingEntry { owner, delivered_ms: time_ms, deliveries: count, .. }| Delivery {
-                owner: owner.map_or(ConsumerId::UNOWNED, |at| owners[at]),
-                time_ms,
-                count,
-            },
-        );
+        let mut deliveries = source.pending.iter().map(|entry| Delivery {
+            owner: entry.owner.map_or(ConsumerId::UNOWNED, |at| owners[at]),
+            time_ms: entry.delivered_ms,
+            count: entry.deliveries,
+        });
         group.update(self, &ids, &mut |_, _, _| {
             deliveries.next().map_or(PendingUpdate::Keep, PendingUpdate::Set)
         });

@@ -24,10 +24,8 @@ type RowIter<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
 impl SummaryTable {
     /// Creates a table whose last two columns hold a delivery time and serial number, with a summary of its own.
     pub(super) fn with_age_columns(section: RecordSection) -> Self {
-        let age_summary = section
-            .summary_section()
-            .map(|section| AgeSummary { section, row_age: |row| [row[3], row[4]] });
-        Self { section, age_summary }
+        let summarize = |section| AgeSummary { section, row_age: |row| [row[3], row[4]] };
+        Self { section, age_summary: section.summary_section().map(summarize) }
     }
 }
 

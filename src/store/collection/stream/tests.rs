@@ -39,11 +39,10 @@ fn random_update(random: &mut Rng, removals: u8) -> PendingUpdate {
     match random.u8(..10) {
         0 => PendingUpdate::Keep,
         draw if draw <= removals => PendingUpdate::Remove,
-        _ => PendingUpdate::Set(Delivery {
-            owner,
-            time_ms,
-            count: random.u64(..) >> random.u32(..64),
-        }),
+        _ => {
+            let count = random.u64(..) >> random.u32(..64);
+            PendingUpdate::Set(Delivery { owner, time_ms, count })
+        }
     }
 }
 
@@ -74,10 +73,8 @@ fn compare_pending(stream: &Collection<'_>, group: Group, model: &PendingModel, 
         assert!(found.filter(is_old).eq(owned.filter(is_old)));
     }
     if group.is_sorted_by_time() {
-        let by_time: BTreeMap<_, _> = model
-            .iter()
-            .map(|(&id, (it, serial))| ((it.time_ms, serial), (id, it.time_ms)))
-            .collect();
+        let rows = model.iter().map(|(&id, (it, serial))| ((it.time_ms, serial), (id, it.time_ms)));
+        let by_time: BTreeMap<_, _> = rows.collect();
         assert!(group.pending_by_age(stream).eq(by_time.into_values()));
     }
 }
@@ -212,11 +209,8 @@ fn field_names_are_shared_and_unique_names_cost_little() {
     };
     for step in [1, 1 << 64] {
         for sets in [1, 12] {
-            assert!(
-                size_of_each(V6_RULES, step, sets) <= 40,
-                "{}",
-                size_of_each(V6_RULES, step, sets)
-            );
+            let size = size_of_each(V6_RULES, step, sets);
+            assert!(size <= 40, "{size}");
         }
         assert!(size_of_each(V6_RULES, step, 10_000) < size_of_each(V5_RULES, step, 10_000));
     }

@@ -29,9 +29,8 @@ impl Collection<'_> {
     /// Returns, in order, the IDs below the trim frontier that have stopped being pending in some group.
     pub fn trim_candidates(&self) -> impl Iterator<Item = StreamId> {
         let frontier = self.trim_frontier();
-        let ids = CANDIDATE_TABLE
-            .rows_from(self, [0; 2])
-            .map(|[ms, sequence]| StreamId::new(ms, sequence));
+        let rows = CANDIDATE_TABLE.rows_from(self, [0; 2]);
+        let ids = rows.map(|[ms, sequence]| StreamId::new(ms, sequence));
         ids.take_while(move |&id| id < frontier)
     }
 

@@ -137,7 +137,7 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// Runs `edit` on a hash, and selects the keyspace events for the TTL change `ttl_change`.
+/// Runs `edit` on a hash, and selects the keyspace events for `ttl_change`.
 fn edit_ttls(
     space: &mut Keyspace<'_>,
     key: &[u8],

@@ -162,8 +162,6 @@ fn parse_time(
 }
 
 fn unknown_argument(word: &[u8]) -> Failure {
-    owned_error(format!(
-        "ERR unknown argument: {}",
-        String::from_utf8_lossy(&word[..word.len().min(128)])
-    ))
+    let shown = String::from_utf8_lossy(&word[..word.len().min(128)]);
+    owned_error(format!("ERR unknown argument: {shown}"))
 }

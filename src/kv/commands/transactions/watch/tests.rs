@@ -345,12 +345,8 @@ fn transactions_fail_when_those_of_redis_do() {
                 simulation.watch_missing_keys(last);
             }
         }
-        assert_eq!(
-            simulation.groups[simulation.owner_group].machine.tables().transient_count(),
-            0,
-            "seed {seed}"
-        );
         let machine = &simulation.groups[simulation.owner_group].machine;
+        assert_eq!(machine.tables().transient_count(), 0, "seed {seed}");
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash(), "seed {seed}");
         totals.iter_mut().zip(simulation.outcome_counts).for_each(|(all, own)| *all += own);
     }
