@@ -27,10 +27,8 @@ pub fn compress_file(part: &[u8]) -> Vec<u8> {
 /// If it is damaged.
 pub fn decompress_file(file: Vec<u8>) -> Result<Vec<u8>, Damage> {
     let Some((body, checksum)) = file.split_last_chunk() else { return Ok(file) };
-    let Some(frame) = body.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(&FORMAT_VERSION))
-    else {
-        return Ok(file);
-    };
+    let frame = body.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(&FORMAT_VERSION));
+    let Some(frame) = frame else { return Ok(file) };
     if crc32c(body) != u32::from_le_bytes(*checksum) {
         return Err(Damage::BadChecksum);
     }

@@ -49,11 +49,9 @@ fn full_and_incremental_chunks(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
     let first = machine.backup_view();
     run_command(&mut machine, 2, "DEL a");
     run_command(&mut machine, 3, "SET {a}c 3 PX 500");
-    let rounds = [
-        first.slot_chunks(test_slot(), None),
-        machine.backup_view().slot_chunks(test_slot(), Some(&first)),
-    ];
-    rounds.map(|round| split_into_chunks(round, piece_bytes))
+    let full = first.slot_chunks(test_slot(), None);
+    let incremental = machine.backup_view().slot_chunks(test_slot(), Some(&first));
+    [full, incremental].map(|round| split_into_chunks(round, piece_bytes))
 }
 
 fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
@@ -76,10 +74,8 @@ fn the_format_is_the_documented_one() {
         let part = chain.read(bytes).unwrap();
         content.apply(part.chunks[0].1).unwrap();
         let cut = part.restore_point.unwrap();
-        assert_eq!(
-            (cut.time.0, cut.content_hash, cut.expiry_offsets.get(test_slot())),
-            (time, content.content_hash(), -2)
-        );
+        let offset = cut.expiry_offsets.get(test_slot());
+        assert_eq!((cut.time.0, cut.content_hash, offset), (time, content.content_hash(), -2));
     }
     assert!(content.strings(0).eq([(&b"{a}b"[..], b"2".into(), 0), (b"{a}c", b"3".into(), 503)]));
 }
@@ -118,10 +114,8 @@ fn inconsistent_chunks_are_not_written() {
     assert_eq!(writer.push_chunk(&altered), unfit, "a value that changed in a node's memory");
     writer.push_chunk(&whole[0]).unwrap();
     assert_eq!(writer.push_chunk(&whole[2]), unfit, "a gap");
-    assert_eq!(
-        writer.push_restore_point(WallTime(1), SlotOffsets::default()),
-        Err(Damage::BadRestorePoint(1))
-    );
+    let too_early = writer.push_restore_point(WallTime(1), SlotOffsets::default());
+    assert_eq!(too_early, Err(Damage::BadRestorePoint(1)));
     for piece in whole.iter().chain(&changes) {
         writer.push_chunk(piece).unwrap();
     }

@@ -54,9 +54,8 @@ impl Lane {
             return self.committed_stamp.max(self.appended_stamp);
         }
         if is_planted(PlantedBug::FrontierFromPromise) {
-            return self
-                .committed_stamp
-                .max(self.clock_sample.map_or(WallTime(0), |(theirs, _)| theirs));
+            let leader_time = self.clock_sample.map_or(WallTime(0), |(theirs, _)| theirs);
+            return self.committed_stamp.max(leader_time);
         }
         self.committed_stamp
     }

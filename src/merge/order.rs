@@ -130,9 +130,7 @@ impl Merge {
         let wanted = if self.takes_part(lane) {
             self.active_lanes().map(|(_, lane)| lane.appended_stamp()).max()
         } else {
-            self.awaited_lane()
-                .filter(|(awaited, _)| *awaited == lane)
-                .map(|(_, timestamp)| timestamp)
+            self.awaited_lane().and_then(|(awaited, stamp)| (awaited == lane).then_some(stamp))
         };
         wanted.filter(|&wanted| wanted > last)
     }

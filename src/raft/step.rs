@@ -122,12 +122,9 @@ impl Raft {
                 self.handle_append_response(now, from, ack, output);
             }
             MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
-                let rejection = AppendRejection {
-                    rejected_index,
-                    hint_index,
-                    hint_term,
-                    recovering: provisional,
-                };
+                let recovering = provisional;
+                let rejection =
+                    AppendRejection { rejected_index, hint_index, hint_term, recovering };
                 self.handle_append_reject(now, from, rejection, output);
             }
             MessageBody::Heartbeat { commit_index, round } => {

@@ -28,9 +28,7 @@ impl Raft {
                 let timer_runs = self.may_campaign() && !self.is_election_timer_paused();
                 let election = if timer_runs { follower.election_at } else { NEVER };
                 let reads = follower.forwarded_reads.deadline();
-                reads
-                    .map_or(election, |reads| reads.min(election))
-                    .min(self.recovery_query_deadline())
+                election.min(reads.unwrap_or(NEVER)).min(self.recovery_query_deadline())
             }
             Role::PreCandidate(candidacy) | Role::Candidate(candidacy) => candidacy.election_at,
             Role::Leader(leader) if leader.quiescent => NEVER,

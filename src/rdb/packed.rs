@@ -166,11 +166,10 @@ pub(crate) fn decode_ziplist(bytes: &[u8], take: ElementVisitor<'_>) -> Option<(
             first @ 0x40..0x80 => {
                 read_string(u16::from_be_bytes([first & 0x3F, byte(bytes)?]).into(), bytes, take)?;
             }
-            0x80 => read_string(
-                u32::from_be_bytes(bytes.split_off(..4)?.try_into().ok()?) as usize,
-                bytes,
-                take,
-            )?,
+            0x80 => {
+                let length = u32::from_be_bytes(bytes.split_off(..4)?.try_into().ok()?);
+                read_string(length as usize, bytes, take)?;
+            }
             0xC0 => read_integer(bytes, 2, take)?,
             0xD0 => read_integer(bytes, 4, take)?,
             0xE0 => read_integer(bytes, 8, take)?,

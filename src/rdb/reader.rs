@@ -131,9 +131,8 @@ impl<R: Read> Reader<R> {
                 code::OP_SLOT_INFO => skip_fields(input, &[Lengths(3)])?,
                 code::OP_MODULE_AUX => break Item::ModuleData(skip_module(input)?),
                 code::OP_FUNCTIONS => {
-                    break input
-                        .read_string()?
-                        .map_or(Item::SkippedLibrary(Vec::new()), Item::Library);
+                    let source = input.read_string()?;
+                    break source.map_or(Item::SkippedLibrary(Vec::new()), Item::Library);
                 }
                 code::OP_FUNCTIONS_PRERELEASE => {
                     let name = first_line(input)?;

@@ -163,12 +163,10 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
     const MODULE_VALUE: &[u8] =
         b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x02\x01\x05\x03four\x04eight...\x05\x01s\0";
     let hash = || collection_item("k", Type::Hash, "f=v");
+    let sorted_set = collection_item("k", Type::SortedSet, "a=1.5 b=inf");
     let cases: [(&[u8], Item); 10] = [
         (b"\x01\x01k\x02\x01a\xc0\x01", collection_item("k", Type::List, "=a =1")),
-        (
-            b"\x03\x01k\x02\x01a\x031.5\x01b\xfe",
-            collection_item("k", Type::SortedSet, "a=1.5 b=inf"),
-        ),
+        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", sorted_set),
         (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", hash()),
         (
             b"\x0a\x01k\x14\x14\0\0\0\x0f\0\0\0\x02\0\0\xf0\xfe\xff\xff\x05\x40\x01x\xff",
@@ -279,10 +277,8 @@ fn corruption_is_rejected_at_every_offset() {
     assert!(matches!(read_items(b"REDIS0000"), Err(Error::UnknownVersion(0))));
     assert!(matches!(read_items(&rdb_file(b"\x06\x01k")), Err(Error::UnknownType(6))));
     assert!(matches!(read_items(&rdb_file(b"\0\x01k\x81exabytes")), Err(Error::Truncated)));
-    assert!(matches!(
-        read_items(&rdb_file(b"\0\x01k\xc3\x81exabytes\x01")),
-        Err(Error::Invalid(_))
-    ));
+    let huge_compressed = rdb_file(b"\0\x01k\xc3\x81exabytes\x01");
+    assert!(matches!(read_items(&huge_compressed), Err(Error::Invalid(_))));
 }
 
 #[test]
@@ -290,9 +286,8 @@ fn values_round_trip_at_every_encoding_boundary() {
     let numbers = "0 -0 01 127 128 -128 -129 32767 32768 -32769 2147483647 2147483648";
     let lengths = [0, 63, 64, 16_383, 16_384, VALUE_MAX, VALUE_MAX + 1, 2 * VALUE_MAX + 9];
     let (mut writer, mut expected) = (Writer::new(Vec::new()), Vec::new());
-    for text in
-        lengths.map(|length| vec![7; length]).into_iter().chain(numbers.split(' ').map(Vec::from))
-    {
+    let strings = lengths.map(|length| vec![7; length]);
+    for text in strings.into_iter().chain(numbers.split(' ').map(Vec::from)) {
         let (value, dumped) = (Value::String(text.clone()), payload::dump_string(&text));
         assert!(payload::read_value(&dumped).unwrap() == value);
         let old = payload::read_as_redis_7_4(&dumped, usize::MAX).unwrap();

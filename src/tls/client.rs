@@ -51,11 +51,8 @@ impl ClientTls {
     }
 
     fn with_trust(trust: Arc<Verifier>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Ok(build_client_config(
-            trust,
-            own.map(|(chain, key)| load_certified_key(chain, key)).transpose()?,
-        )
-        .into())
+        let identity = own.map(|(chain, key)| load_certified_key(chain, key)).transpose()?;
+        Ok(build_client_config(trust, identity).into())
     }
 
     /// Begins a session with the server at `address` (`host:port`), whose certificate must name that host.

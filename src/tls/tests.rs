@@ -48,9 +48,9 @@ fn send_fragmented(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> i
     for _ in 0..4 {
         let mut records = Vec::new();
         from.flush(&mut records);
-        records
-            .chunks(777)
-            .try_for_each(|piece| to.decrypt(piece, |plain| received.extend(plain)))?;
+        for piece in records.chunks(777) {
+            to.decrypt(piece, |plain| received.extend(plain))?;
+        }
         (from, to) = (to, from);
     }
     Ok(received)
@@ -134,13 +134,12 @@ fn tunnel_pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
         .unwrap()
         .with_root_certificates(RootCertStore { roots })
         .with_no_client_auth();
+    let identity = SingleCertAndKey::from(pem::load_certified_key(&file, &file).unwrap());
     let server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(
-            pem::load_certified_key(&file, &file).unwrap(),
-        )));
+        .with_cert_resolver(Arc::new(identity));
     let mut client = ClientTls::from(client).connect("a.example:1").unwrap();
     let mut server = Tunnel::new(ServerConnection::new(Arc::new(server)).unwrap().into());
     for content in [&b""[..], b"", b"x"] {

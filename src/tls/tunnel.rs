@@ -52,7 +52,7 @@ impl Tunnel {
         }
     }
 
-    /// Decrypts received bytes and passes the plaintext to `on_data`. Call [`flush`](Self::flush) afterwards, also on
+    /// Decrypts received bytes and passes the plaintext to `take`. Call [`flush`](Self::flush) afterwards, also on
     /// error: the other side then learns why.
     ///
     /// A server that is running out of records [ends](Self::is_ended) its input here. The request that it drops has not

@@ -170,10 +170,9 @@ mod tests {
             let at = random.usize(..bytes.len());
             bytes[at] ^= random.u8(1..);
             assert!(differs_by_one_byte(&bytes, crc), "byte {at} of {}", bytes.len());
-            bytes[at..]
-                .iter_mut()
-                .take(SECTOR_BYTES)
-                .for_each(|byte| *byte = byte.wrapping_add(77));
+            for byte in bytes[at..].iter_mut().take(SECTOR_BYTES) {
+                *byte = byte.wrapping_add(77);
+            }
             assert!(bytes.len() - at < 2 || !differs_by_one_byte(&bytes, crc));
         }
         assert!(!differs_by_one_byte(b"abc", crc32c(b"abc")), "nothing is wrong");

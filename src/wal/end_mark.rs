@@ -113,10 +113,8 @@ impl EndMark {
         let slot = self.pending_write.map_or(older, |(busy, _)| 1 - busy);
         let batch = end.max(self.durable_batch());
         self.pending_write = Some((slot, batch));
-        Some(EndMarkWrite {
-            offset: (slot * BLOCK) as u64,
-            bytes: encode_slot(&self.config, batch),
-        })
+        let offset = (slot * BLOCK) as u64;
+        Some(EndMarkWrite { offset, bytes: encode_slot(&self.config, batch) })
     }
 
     /// Notes that the last write is durable.

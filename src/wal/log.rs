@@ -399,7 +399,6 @@ impl Log {
     }
 
     /// The segment being written.
-    #[cfg(test)]
     pub(super) fn head_segment(&self) -> Option<SegmentId> {
         self.write_head.map(|head| head.segment)
     }
@@ -431,11 +430,7 @@ impl Log {
 
     fn begin_segment(&mut self, length: usize, writes: &mut Vec<SegmentWrite>) -> bool {
         let Some(segment) = self.pool.take_spare() else { return false };
-        assert_ne!(
-            Some(segment),
-            self.write_head.map(|head| head.segment),
-            "overwrites the log's end"
-        );
+        assert_ne!(Some(segment), self.head_segment(), "overwrites the log's end");
         let header = SegmentHeader {
             identity: self.config.identity,
             sequence: self.next_sequence,
@@ -489,21 +484,15 @@ impl Log {
             if early { self.write_window.last_issued() } else { self.write_window.durable_upto() };
         let number = self.write_window.issue_batch();
         let log_start = self.index.log_start();
-        assert!(
-            durable_upto < number && log_start <= number,
-            "{log_start} {durable_upto} {number}"
-        );
+        let is_ordered = durable_upto < number && log_start <= number;
+        assert!(is_ordered, "{log_start} {durable_upto} {number}");
         let head = self.write_head.as_mut().expect("room was made");
         let (salt, process_run, prev_crc) = (head.salt, self.process_run, self.last_crc);
         let header = BatchHeader { salt, number, durable_upto, log_start, process_run, prev_crc };
         self.last_crc = batch::encode_batch(&mut bytes, &header, records);
         self.logged_durable_upto = durable_upto;
-        let write = SegmentWrite {
-            id: WriteId(number.0),
-            segment: head.segment,
-            offset: head.offset,
-            bytes,
-        };
+        let id = WriteId(number.0);
+        let write = SegmentWrite { id, segment: head.segment, offset: head.offset, bytes };
         // The write must be aligned, because recovery looks for batches only at block boundaries.
         assert!(write.offset.is_multiple_of(BLOCK as u64), "batch {number} at {}", write.offset);
         head.offset += write.bytes.len() as u64;

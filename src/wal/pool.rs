@@ -102,9 +102,7 @@ impl SegmentPool {
     /// Turns the segments whose release is recorded in batches up to `durable` into spares.
     pub(super) fn recycle(&mut self, durable: BatchNumber) {
         let is_durable = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
-        while let Some((segment, _)) =
-            self.released_segments.pop_front_if(|(_, by)| is_durable(*by))
-        {
+        while let Some((segment, _)) = self.released_segments.pop_front_if(|it| is_durable(it.1)) {
             self.spares.push_back(segment);
         }
     }

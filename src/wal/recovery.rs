@@ -123,10 +123,8 @@ impl LogState {
     /// # Panics
     /// If the log already has a segment.
     pub fn add_first_segment(&mut self, segment: SegmentId) {
-        assert!(
-            self.next_segment_id == 0 && self.spare_segments.is_empty(),
-            "{segment} beside {self:?}"
-        );
+        let has_no_segments = self.next_segment_id == 0 && self.spare_segments.is_empty();
+        assert!(has_no_segments, "{segment} beside {self:?}");
         self.next_segment_id = segment.0 + 1;
         self.spare_segments.push_back(segment);
     }
@@ -253,10 +251,8 @@ impl Recovery {
             return Err(LogError::WrongLength { segment, found, expected });
         }
         let Some(&header) = self.headers.get(&segment) else {
-            assert!(
-                self.blank_segments.contains(&segment),
-                "{segment} fed before its head was inspected"
-            );
+            let is_blank = self.blank_segments.contains(&segment);
+            assert!(is_blank, "{segment} fed before its head was inspected");
             self.scan_orphans(segment, None, bytes, 0);
             return Ok(());
         };
@@ -487,12 +483,7 @@ impl Recovery {
         spares.cold_sort_by_key(|id| std::cmp::Reverse(order(id)));
         LogState {
             next_segment_id: all().map(|id| id.0 + 1).max().unwrap_or(0),
-            next_sequence: self
-                .headers
-                .values()
-                .map(|header| header.sequence + 1)
-                .max()
-                .unwrap_or(0),
+            next_sequence: self.headers.values().map(|it| it.sequence + 1).max().unwrap_or(0),
             spare_segments: spares.into(),
             released_segments,
             process_run: self.watermarks.process_run,

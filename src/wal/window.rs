@@ -41,10 +41,8 @@ impl WriteWindow {
 
     /// Records that the write of `batch` completed, and returns the last batch of the durable prefix.
     pub(super) fn complete(&mut self, batch: BatchNumber) -> BatchNumber {
-        assert!(
-            batch > self.durable_upto && batch <= self.last_issued(),
-            "no write of batch {batch} is open"
-        );
+        let is_in_window = batch > self.durable_upto && batch <= self.last_issued();
+        assert!(is_in_window, "no write of batch {batch} is open");
         let position =
             usize::try_from(batch.0 - self.durable_upto.0 - 1).expect("within the window");
         assert!(!self.completion_flags[position], "the write of batch {batch} completed twice");

@@ -173,13 +173,8 @@ fn a_stalled_lane_blocks_the_merge_and_then_admission() {
     let text = refused.to_string();
     assert_eq!(text, "264 bytes of commands wait for lane g2, which has fallen silent");
     merge.heard(NOW, B, WallTime(900));
-    let view = LaneView {
-        lane: B,
-        frontier: WallTime(0),
-        lag: Micros(100),
-        waiting: 0,
-        skew_us: Some(-100),
-    };
+    let (frontier, lag) = (WallTime(0), Micros(100));
+    let view = LaneView { lane: B, frontier, lag, waiting: 0, skew_us: Some(-100) };
     assert_eq!(merge.views().last(), Some(view));
     // Lane B has a leader again, which appends the empty entry that lane A waits for.
     merge.committed(NOW, B, empty_entry(1, 100));

@@ -9,7 +9,7 @@
 //! - A pre-vote changes no state, so a partitioned replica rejoins without raising the term (thesis, section 9.6).
 //! - A voter ignores vote requests for an election timeout after its leader's last message (section 4.2.3). This
 //!   needs check-quorum, which ensures that a leader without a quorum steps down.
-//! - A replica that may have lost data neither campaigns nor votes (`doubt`).
+//! - A replica that may have lost data neither campaigns nor votes (`data_loss`).
 //! - Vote requests and responses are sent only once term, vote and log are durable. A candidate sends its own vote
 //!   to itself in the same way, so that vote also counts only once durable.
 //!
@@ -209,10 +209,8 @@ impl Raft {
         }
         if granted {
             let is_recorded = self.hard_state.vote == Some(from);
-            assert!(
-                is_recorded || self.config.has_bug(Bug::VotesTwice),
-                "grants {from} a second vote"
-            );
+            let may_grant = is_recorded || self.config.has_bug(Bug::VotesTwice);
+            assert!(may_grant, "grants {from} a second vote");
             let election_at = now + self.random_election_timeout();
             match &mut self.role {
                 Role::Follower(follower) => follower.election_at = election_at,

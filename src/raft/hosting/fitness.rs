@@ -29,14 +29,14 @@ pub enum Fitness {
 
 impl Fitness {
     /// Returns when a log write started at `started_at` counts as stalled. By then an election costs less than waiting.
-    pub fn stalls_at(began: Time, election_timeout: Micros) -> Time {
-        began + election_timeout
+    pub fn stalls_at(started_at: Time, election_timeout: Micros) -> Time {
+        started_at + election_timeout
     }
 
     /// Returns until when a replica should not lead after a disk stall at `stalled_at`, since a slow disk soon stalls
     /// again.
-    pub fn unfit_until(stalled: Time, election_timeout: Micros) -> Time {
-        stalled + Micros(STALL_COOLDOWN_TIMEOUTS * election_timeout.0)
+    pub fn unfit_until(stalled_at: Time, election_timeout: Micros) -> Time {
+        stalled_at + Micros(STALL_COOLDOWN_TIMEOUTS * election_timeout.0)
     }
 
     /// Returns whether a replica at this fitness level drops the message, as if the network had lost it.

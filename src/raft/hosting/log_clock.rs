@@ -86,7 +86,7 @@ impl LogClock {
     }
 
     /// Sets the clock when this replica becomes leader. `wall_times` returns the members' wall-clock times.
-    pub fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
+    pub fn lead(&mut self, now: Time, term: Term, wall_times: impl FnOnce() -> Vec<WallTime>) {
         self.led = term;
         let mut times: Vec<WallTime> =
             self.peer_clocks.drain(..).map(|(_, clock)| clock.read(now)).collect();
@@ -95,7 +95,7 @@ impl LogClock {
             times.push(own);
             lower_middle(times)
         } else {
-            let others = lower_middle(times).or_else(|| lower_middle(walls()));
+            let others = lower_middle(times).or_else(|| lower_middle(wall_times()));
             // This replica's log clock did not advance while its process was down, so it is only a lower bound.
             others.map(|time| time.max(own))
         };

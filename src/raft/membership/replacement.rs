@@ -19,7 +19,7 @@
 //! initial member, and would need votes from ⌊n/2⌋ of the other n−1 voters. But ⌊(n−1)/2⌋+1 of those committed R. The two
 //! sets overlap, and a voter that has R rejects the candidate. So a host admits an unknown incarnation only once R is
 //! committed. A host that starts empty disks with `Doubt::Blank` need not track incarnations that it has met, because such
-//! a replica neither campaigns nor votes until R names it (`doubt`). A member that was removed normally may have helped to
+//! a replica neither campaigns nor votes until R names it (`data_loss`). A member that was removed normally may have helped to
 //! commit its own removal. Therefore no replica campaigns under a configuration that names another incarnation of its node,
 //! and a host sets `Doubt::Blank` if the initial configuration names the node without one.
 //!
@@ -31,7 +31,7 @@
 //!   incarnations may have voted in one term, but not both for a winner.
 //! - From R on, the configuration always names the node's incarnation, so an empty disk that has received R never
 //!   mistakes itself for the initial member.
-//! - An incarnation lasts as long as its disk, so a returning one has lost nothing, or knows that it may have (`doubt`).
+//! - An incarnation lasts as long as its disk, so a returning one has lost nothing, or knows that it may have (`data_loss`).
 //!
 //! Hosts may disagree with each other and with the configuration on which incarnation to admit. But a host must
 //! know its peer's incarnation: it must neither count responses from the wrong one nor send it heartbeats. A
@@ -137,10 +137,8 @@ mod tests {
         let lists = (&voter.voters, &voter.learners, &voter.voters_next);
         assert_eq!(lists, (&node_ids(&[1, 3]), &node_ids(&[2, 4]), &node_ids(&[1, 2, 3])));
         let replaced_twice = voter.with_replacement(NodeId(2), Incarnation(8));
-        assert_eq!(
-            replaced_twice,
-            Configuration { incarnations: replaced_twice.incarnations.clone(), ..voter }
-        );
+        let incarnations = replaced_twice.incarnations.clone();
+        assert_eq!(replaced_twice, Configuration { incarnations, ..voter });
         assert_eq!(replaced_twice.incarnation_of(NodeId(2)), Some(Incarnation(8)));
         let learner = current.with_replacement(NodeId(4), Incarnation(9));
         assert_eq!((&learner.voters, learner.is_staged()), (&current.voters, false));

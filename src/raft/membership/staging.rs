@@ -13,7 +13,7 @@
 //! - The future voters are in the log, so a new leader continues the change.
 //! - All new voters must catch up, and a majority of the future voters overall. Waiting for every voter would block
 //!   replacing one node while another is down. Waiting for fewer could leave the group without a quorum, and
-//!   permanently if the leader then fails: voters that lost data (`doubt`) need a leader before they vote again.
+//!   permanently if the leader then fails: voters that lost data (`data_loss`) need a leader before they vote again.
 //! - A learner has caught up when it acknowledges appends and lags by few entries. Requiring no lag would block the
 //!   change under constant load. It must also have the configuration that adds it, or its host might discard the
 //!   replica just as it becomes a voter.

@@ -26,8 +26,8 @@ impl Raft {
     ///
     /// A failed follower then delays reads once, by `timeout` plus the lateness of the tick at [`Raft::deadline`].
     /// Followers need not have this setting.
-    pub fn ask_quorum_first(&mut self, patience: Micros) {
-        self.fast_quorum_timeout = Some(patience);
+    pub fn ask_quorum_first(&mut self, timeout: Micros) {
+        self.fast_quorum_timeout = Some(timeout);
     }
 
     /// Returns when a pending read falls back from the fastest quorum to all followers. This is included in

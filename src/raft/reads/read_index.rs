@@ -125,12 +125,9 @@ impl Raft {
     }
 
     fn finish_read(&self, read: &PendingRead, confirmed: bool, output: &mut Output) {
-        assert!(
-            !confirmed || read.index <= self.commit_index(),
-            "reads uncommitted {}",
-            read.index
-        );
         let index = confirmed.then_some(read.index);
+        let is_committed = index.is_none_or(|index| index <= self.commit_index());
+        assert!(is_committed, "reads uncommitted {}", read.index);
         match (read.origin, index) {
             (ReadOrigin::Host(context), Some(index)) => {
                 output.reads.push(ReadState { context, index });

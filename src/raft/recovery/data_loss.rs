@@ -176,9 +176,8 @@ impl Raft {
             return true;
         };
         let members = self.membership.current();
-        members
-            .other_voters(self.config.node)
-            .all(|voter| intact.contains(&voter) || exceptions.contains(&voter))
+        let is_accounted_for = |voter| intact.contains(&voter) || exceptions.contains(&voter);
+        members.other_voters(self.config.node).all(is_accounted_for)
             && quorum::quorum_value(members, |voter| intact.contains(&voter)) == Some(true)
     }
 
@@ -271,10 +270,8 @@ impl Raft {
         }
         let any = self.config.has_bug(Bug::AnySurveyCounts);
         let current = self.hard_state.term;
-        let Some(state) = self.recovery.as_mut().filter(|it| any || it.request_id == request)
-        else {
-            return;
-        };
+        let state = self.recovery.as_mut().filter(|it| any || it.request_id == request);
+        let Some(state) = state else { return };
         state.record_response(from, standing);
         if let Some((last_term, index)) = standing.last.filter(|_| term == current)
             && !state.needs_new_id

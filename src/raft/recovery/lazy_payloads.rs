@@ -6,7 +6,7 @@
 //!
 //! A replica needs the positions of all its entries to vote and to match a leader's log, but a payload only to apply or
 //! send it. So a host with a long log starts the replica with placeholders, and loads the payloads in order. No
-//! placeholder is ever handed out: applying waits, and a follower gets its entries as in `old_entries`.
+//! placeholder is ever handed out: applying waits, and a follower gets its entries as in `evicted_entries`.
 
 use std::ops::RangeInclusive;
 

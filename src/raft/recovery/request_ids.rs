@@ -52,10 +52,8 @@ impl Raft {
         output: &mut Output,
     ) {
         assert_eq!(self.leader(), Some(leader), "{body:?} is not for the leader");
-        let Some(mut gate) = self.id_source.as_mut().and_then(|source| source.request_gate.take())
-        else {
-            return self.send(leader, body, output);
-        };
+        let gate = self.id_source.as_mut().and_then(|source| source.request_gate.take());
+        let Some(mut gate) = gate else { return self.send(leader, body, output) };
         if self.hard_state == gate.initial_hard_state && !self.config.has_bug(Bug::LifeNotRecorded)
         {
             self.hard_state.vote = Some(next_restart_marker(self.hard_state.vote));

@@ -33,18 +33,16 @@ impl Raft {
     ///
     /// # Panics
     /// As [`Raft::new`].
-    pub fn with_life(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Self {
+    pub fn with_life(now: Time, config: RaftConfig, stored: Stored, run_seed: u64) -> Self {
         let doubt = stored.doubt;
-        Self::recover(now, config, stored, life).start(now, doubt)
+        Self::recover(now, config, stored, run_seed).start(now, doubt)
     }
 
     fn recover(now: Time, config: RaftConfig, stored: Stored, seed: u64) -> Self {
         let Configuration { voters, outgoing, learners, .. } = &stored.snapshot.configuration;
         let has_zero = [voters, outgoing, learners].iter().any(|list| list.contains(&NodeId(0)));
-        assert!(
-            !has_zero && config.node.0 > 0,
-            "0 is not a valid node ID: number the nodes from 1"
-        );
+        let are_ids_valid = !has_zero && config.node.0 > 0;
+        assert!(are_ids_valid, "0 is not a valid node ID: number the nodes from 1");
         let random = fastrand::Rng::with_seed(seed);
         let mut membership =
             Membership::new(stored.snapshot.index, stored.snapshot.configuration.clone());

@@ -76,10 +76,8 @@ impl Raft {
             return;
         }
         let members = self.config.commit_voters(self.membership.current());
-        let Some(reached) = quorum::quorum_value(&members, |node| peer_acks.match_index(node))
-        else {
-            return;
-        };
+        let reached = quorum::quorum_value(&members, |node| peer_acks.match_index(node));
+        let Some(reached) = reached else { return };
         let index = reached.min(self.log.last_index());
         let any_term = self.config.has_bug(Bug::OldTermsCommitByCounting);
         if any_term || self.log.matches(index, self.hard_state.term) {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `base ≤ applied ≤ applying ≤ commit ≤ last`, and `snapshot ≤ applied`. Applied entries are retained for slightly
-//! lagging followers, which would otherwise need a snapshot or a disk read (`old_entries`). The host holds the
+//! lagging followers, which would otherwise need a snapshot or a disk read (`evicted_entries`). The host holds the
 //! entries between `applied` and `applying`; `emit_committed` bounds their size.
 
 use std::collections::VecDeque;
@@ -281,12 +281,8 @@ impl Log {
         let at_least = if entries.is_empty() { from } else { before };
         let count_max = entries_max.saturating_sub(entries.len()) as u64;
         let upto = Index(before.0.saturating_add(count_max)).max(at_least).min(self.last_index());
-        let upto = self.last_within_bytes(
-            before,
-            bytes_max,
-            at_least,
-            self.last_loaded_index(before, upto),
-        );
+        let last_loaded = self.last_loaded_index(before, upto);
+        let upto = self.last_within_bytes(before, bytes_max, at_least, last_loaded);
         entries.extend(self.iter_between(before, upto).cloned());
         self.bytes_between(before, upto)
     }
@@ -421,11 +417,8 @@ impl Log {
         assert!(snapshot.index > commit, "snapshot at {}, commit {commit}", snapshot.index);
         let keeps_unloaded =
             self.unloaded_range.take().is_some_and(|(_, last)| last > snapshot.index);
-        assert!(
-            !(keeps_suffix && keeps_unloaded),
-            "the snapshot at {} was not offered",
-            snapshot.index
-        );
+        let lacks_payloads = keeps_suffix && keeps_unloaded;
+        assert!(!lacks_payloads, "the snapshot at {} was not offered", snapshot.index);
         let mut payload_sum = 0;
         if keeps_suffix {
             let covered = self.entries.partition_point(|sized| sized.entry.index <= snapshot.index);

@@ -8,7 +8,7 @@
 //!     └─────────────────┴─────────────────────────────────────┘
 //! ```
 //!
-//! Entries that are only on disk are read back and sent like any others (`old_entries`).
+//! Entries that are only on disk are read back and sent like any others (`evicted_entries`).
 //!
 //! *Probe*: the leader searches for the last matching entry, one append at a time. *Replicate*: it pipelines
 //! appends, within a window. *Snapshot*: the needed entries are compacted, so the host sends a snapshot.

@@ -166,11 +166,8 @@ mod tests {
             let outgoing = naive_quorum_value(&configuration.outgoing, &value);
             let expected =
                 if configuration.outgoing.is_empty() { incoming } else { incoming.min(outgoing) };
-            assert_eq!(
-                quorum_value(&configuration, value),
-                expected,
-                "{configuration:?} {values:?}"
-            );
+            let found = quorum_value(&configuration, value);
+            assert_eq!(found, expected, "{configuration:?} {values:?}");
         }
     }
 }

@@ -37,12 +37,9 @@ impl RequestIdSource {
             log.last_term().0,
             log.last_index().0,
         ]);
-        let request_gate = Some(RequestGate {
-            initial_hard_state,
-            sync_id: state_hash,
-            held_requests: Vec::new(),
-        });
-        Self { state_hash, is_initialized: false, request_gate }
+        let gate =
+            RequestGate { initial_hard_state, sync_id: state_hash, held_requests: Vec::new() };
+        Self { state_hash, is_initialized: false, request_gate: Some(gate) }
     }
 
     /// Mixes the term and log position of a leader's message into `state_hash`.

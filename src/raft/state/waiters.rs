@@ -98,9 +98,7 @@ impl Waiters {
     }
 
     pub(crate) fn complete_applied(&mut self, index: Index, output: &mut Output) {
-        while let Some(proposal) =
-            self.awaiting_apply.pop_front_if(|proposal| proposal.index <= index)
-        {
+        while let Some(proposal) = self.awaiting_apply.pop_front_if(|it| it.index <= index) {
             proposal.report_done(output);
         }
     }

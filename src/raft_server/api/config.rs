@@ -64,11 +64,8 @@ impl HostConfig {
         };
         check_member(self.node, &self.address)?;
         require(self.election_timeout <= HOUR, "election_timeout", "at most an hour")?;
-        require(
-            (MILLISECOND..=self.election_timeout / 5).contains(&self.heartbeat_interval),
-            "heartbeat_interval",
-            "between 1 ms and a fifth of election_timeout",
-        )?;
+        let is_valid = (MILLISECOND..=self.election_timeout / 5).contains(&self.heartbeat_interval);
+        require(is_valid, "heartbeat_interval", "between 1 ms and a fifth of election_timeout")?;
         require(self.request_timeout >= MILLISECOND, "request_timeout", "at least 1 ms")?;
         let drift = self.lease.map_or(0, |lease| lease.drift_percent);
         require(drift <= 100, "lease.drift_percent", "at most 100")

@@ -99,11 +99,9 @@ impl HostHandle {
     ) -> Result<(), Error> {
         config.check()?;
         let GroupConfig { group, bootstrap: Bootstrap::Create(founding) } = config else {
-            return Err(ConfigError::Setting {
-                setting: "the configuration of an import",
-                rule: "one with founders, not contacts",
-            }
-            .into());
+            let setting = "the configuration of an import";
+            let rule = "one with founders, not contacts";
+            return Err(ConfigError::Setting { setting, rule }.into());
         };
         let mut parts = ExportReader { input, checksum: 0 };
         let (preamble, (mut sender, chunks)) = (parts.preamble().await?, mpsc::channel(1));
@@ -137,17 +135,15 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
         }
         let version = self.read_u32().await?;
         if version != VERSION {
-            return Err(invalid_export(format!(
-                "it has format version {version}, and this program reads {VERSION}"
-            )));
+            let detail =
+                format!("it has format version {version}, and this program reads {VERSION}");
+            return Err(invalid_export(detail));
         }
-        let (mut preamble, count) =
-            ExportPreamble::decode_header(&self.read_chunk(CHUNK_BYTES_MAX).await?)
-                .map_err(invalid_export)?;
+        let head = self.read_chunk(CHUNK_BYTES_MAX).await?;
+        let (mut preamble, count) = ExportPreamble::decode_header(&head).map_err(invalid_export)?;
         for _ in 0..count {
-            preamble
-                .push_entry(&self.read_chunk(FRAME_BYTES_MAX).await?)
-                .map_err(invalid_export)?;
+            let entry = self.read_chunk(FRAME_BYTES_MAX).await?;
+            preamble.push_entry(&entry).map_err(invalid_export)?;
         }
         Ok(preamble)
     }
@@ -159,11 +155,8 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
         }
         let part = self.read_bytes(length as usize).await?;
         self.checksum = crc32c_append(crc32c_append(self.checksum, &length.to_le_bytes()), &part);
-        if checksum == self.checksum {
-            Ok(part)
-        } else {
-            Err(invalid_export("a checksum is wrong"))
-        }
+        let is_intact = checksum == self.checksum;
+        if is_intact { Ok(part) } else { Err(invalid_export("a checksum is wrong")) }
     }
 
     async fn read_u32(&mut self) -> Result<u32, StorageError> {
@@ -183,8 +176,6 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
 }
 
 fn invalid_export(reason: impl std::fmt::Display) -> StorageError {
-    StorageError::Unusable {
-        what: "the export".to_owned(),
-        detail: format!("{reason}. Take another copy, or export again"),
-    }
+    let detail = format!("{reason}. Take another copy, or export again");
+    StorageError::Unusable { what: "the export".to_owned(), detail }
 }

@@ -68,12 +68,10 @@ impl<S: Storage> JobWorker<'_, S> {
             // A member stores a snapshot before it uses its log, so a used log without a snapshot means lost data.
             let is_used =
                 |log: StoredLog| log.hard_state.term > Term::ZERO || !log.entries.is_empty();
-            let is_lost = storage.read_log(group).await?.is_some_and(is_used);
-            return if is_lost {
-                Err(damage_error("snapshot", group, "it is missing"))
-            } else {
-                Ok(None)
-            };
+            if storage.read_log(group).await?.is_some_and(is_used) {
+                return Err(damage_error("snapshot", group, "it is missing"));
+            }
+            return Ok(None);
         };
         let first =
             reader.read().await?.ok_or_else(|| damage_error("snapshot", group, "it is empty"))?;
@@ -134,11 +132,8 @@ impl<S: Storage> JobWorker<'_, S> {
         (machine, id): (Rc<dyn Machine>, SnapshotId),
         pipe: Pipe,
     ) -> Result<(StoredSnapshot, Box<dyn RecordSink>), Reason> {
-        let mut copy = if machine.stored().is_none() {
-            Some(self.begin_snapshot(&header).await?)
-        } else {
-            None
-        };
+        let is_in_memory = machine.stored().is_none();
+        let mut copy = if is_in_memory { Some(self.begin_snapshot(&header).await?) } else { None };
         let get = async || {
             let chunk = poll_fn(|context| pipe.poll_pop(context)).await?;
             if chunk.is_empty() {

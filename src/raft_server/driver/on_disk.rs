@@ -24,12 +24,9 @@ impl<D: DiskStateMachine> SharedMachine<OnDisk<D>> {
         let machine = opened.map_err(fatal_error)?;
         let applied_count = Cell::new(machine.applied().map_err(fatal_error)?);
         let state = Rc::new(RefCell::new(OnDisk(machine)));
-        let owner = Rc::new(DiskAdapter {
-            state: state.clone(),
-            applied_count,
-            is_dirty: Cell::new(false),
-        });
-        Ok(Self { state, machine: Rc::new(owner) })
+        let is_dirty = Cell::new(false);
+        let adapter = Rc::new(DiskAdapter { state: state.clone(), applied_count, is_dirty });
+        Ok(Self { state, machine: Rc::new(adapter) })
     }
 }
 
@@ -108,22 +105,14 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
 
     fn snapshot(&self, id: SnapshotId) -> Box<dyn RecordSource> {
         let opening: MachineFuture<_> = Box::pin(self.state.borrow_mut().0.take_snapshot(id));
-        Box::new(OpenSnapshot {
-            adapter: self.clone(),
-            id,
-            pending_open: Some(opening),
-            stream: None,
-        })
+        let adapter = self.clone();
+        Box::new(OpenSnapshot { adapter, id, pending_open: Some(opening), stream: None })
     }
 
     fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink> {
         let opening: MachineFuture<_> = Box::pin(self.state.borrow_mut().0.receive_snapshot(id));
-        Box::new(OpenSnapshot {
-            adapter: self.clone(),
-            id,
-            pending_open: Some(opening),
-            stream: None,
-        })
+        let adapter = self.clone();
+        Box::new(OpenSnapshot { adapter, id, pending_open: Some(opening), stream: None })
     }
 }
 

@@ -77,10 +77,8 @@ pub(super) struct CallReceiver<H> {
 impl<H> CallReceiver<H> {
     pub(super) fn new() -> (CallSender<H>, Self) {
         let ((sender, calls), stop_reason) = (mpsc::unbounded(), Arc::default());
-        (
-            CallSender { calls: sender, stop_reason: Arc::clone(&stop_reason) },
-            Self { calls, stop_reason },
-        )
+        let sender = CallSender { calls: sender, stop_reason: Arc::clone(&stop_reason) };
+        (sender, Self { calls, stop_reason })
     }
 
     /// Runs the queued cross-thread calls. Returns whether more may be queued.

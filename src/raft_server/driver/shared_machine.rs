@@ -80,9 +80,8 @@ impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
 
 impl<M: StateMachine> RecordSink for RestoreSink<M> {
     fn write<'a>(&'a mut self, record: &'a [u8]) -> MaybeAsync<'a, ()> {
-        MaybeAsync::Done(
-            self.new.restore(record).map_err(|error| Reason::Restore(error.to_string())),
-        )
+        let restored = self.new.restore(record);
+        MaybeAsync::Done(restored.map_err(|error| Reason::Restore(error.to_string())))
     }
 
     fn finish(&mut self, _: u64) -> MaybeAsync<'_, ()> {

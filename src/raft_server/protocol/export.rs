@@ -32,20 +32,17 @@ impl ExportPreamble {
         head.put_u64(self.commands);
         head.put_u64(self.time.0);
         head.put_u32(length_u32(self.unapplied.len()));
-        let entries = self
-            .unapplied
-            .into_iter()
-            .map(|(time, payload)| [&time.0.to_le_bytes(), &payload[..]].concat());
+        let unapplied = self.unapplied.into_iter();
+        let entries =
+            unapplied.map(|(time, payload)| [&time.0.to_le_bytes(), &payload[..]].concat());
         std::iter::once(head).chain(entries).collect()
     }
 
     /// Decodes an export's header. Also returns the number of entries that follow, for [`Self::push_entry`].
     pub(crate) fn decode_header(part: &[u8]) -> Result<(Self, u32), Malformed> {
         let mut reader = Reader(part);
-        Ok((
-            Self { commands: reader.u64()?, time: WallTime(reader.u64()?), unapplied: Vec::new() },
-            reader.u32()?,
-        ))
+        let (commands, time) = (reader.u64()?, WallTime(reader.u64()?));
+        Ok((Self { commands, time, unapplied: Vec::new() }, reader.u32()?))
     }
 
     pub(crate) fn push_entry(&mut self, part: &[u8]) -> Result<(), Malformed> {

@@ -181,9 +181,7 @@ impl Protocol {
         self.poll_peers();
         while let Some(&Reverse((due, id))) = self.timers.peek().filter(|next| next.0.0 <= now) {
             self.timers.pop();
-            if let Some(group) =
-                self.groups.get_mut(&id).filter(|group| group.timer_deadline == due)
-            {
+            if let Some(group) = self.groups.get_mut(&id).filter(|it| it.timer_deadline == due) {
                 group.timer_deadline = NEVER;
                 self.dirty_groups.insert(id);
             }
@@ -270,11 +268,8 @@ impl Protocol {
                 .groups
                 .iter()
                 .find_map(|(&id, group)| Some((id, group.members()?.address(node)?)))?;
-            (address != listed).then(|| ConfigError::SharedNode {
-                node,
-                address: address.clone(),
-                group,
-            })
+            let conflict = || ConfigError::SharedNode { node, address: address.clone(), group };
+            (address != listed).then(conflict)
         })
     }
 

@@ -155,11 +155,8 @@ impl FrameBuffers {
             self.finish_frame(&to);
         }
         self.open_frames.entry(to).or_insert_with_key(|to| {
-            let sender = SenderInfo {
-                node: self.node,
-                boot_id: self.boot_id,
-                address: self.address.as_str(),
-            };
+            let address = self.address.as_str();
+            let sender = SenderInfo { node: self.node, boot_id: self.boot_id, address };
             let node = if let Recipient::Node(id) = to { Some(*id) } else { None };
             let mut frame = Vec::with_capacity(256);
             Frame::encode_head(&sender, node, &mut frame);
@@ -190,10 +187,8 @@ fn queue_for(group: GroupId, msg: &HostMsg<'_>) -> Option<(QueueId, Option<Dedup
             let (log, term) = (group.with_lane(lane), message.term);
             match &message.body {
                 MessageBody::Append { previous_index, entries, .. } if !entries.is_empty() => {
-                    Some((
-                        QueueId::Log(log),
-                        Some(DedupKey::Entries { log, term, prev_index: *previous_index }),
-                    ))
+                    let key = DedupKey::Entries { log, term, prev_index: *previous_index };
+                    Some((QueueId::Log(log), Some(key)))
                 }
                 MessageBody::Append { .. } | MessageBody::Propose { .. } => {
                     Some((QueueId::Log(log), None))

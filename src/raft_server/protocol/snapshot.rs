@@ -109,13 +109,8 @@ impl SnapshotHeader {
             (2, _) => BodyKind::Tombstone,
             _ => return Err(Malformed::Invalid("kind of contents")),
         };
-        Ok(Self {
-            cut: cut.ok_or(Malformed::Invalid("cut"))?,
-            founding,
-            roster,
-            commands,
-            contents,
-        })
+        let cut = cut.ok_or(Malformed::Invalid("cut"))?;
+        Ok(Self { founding, roster, commands, cut, contents })
     }
 }
 

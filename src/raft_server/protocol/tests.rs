@@ -149,13 +149,11 @@ fn version_1_encodings_are_stable() {
 fn later_encodings_are_stable() {
     let health = HostHealth { is_full: true, is_slow: false, unreachable: vec![NodeId(3)] };
     let members = sample_roster().members;
+    let denied = |denial| GroupMsg::Denied { proposal: PROPOSAL_ID, denial };
     let words = [
         GroupMsg::ChunkPending { transfer_id: 7 },
-        GroupMsg::Denied { proposal: PROPOSAL_ID, denial: ChangeDenial::Veto("no".to_owned()) },
-        GroupMsg::Denied {
-            proposal: PROPOSAL_ID,
-            denial: ChangeDenial::MembersDiffer(members.clone()),
-        },
+        denied(ChangeDenial::Veto("no".to_owned())),
+        denied(ChangeDenial::MembersDiffer(members.clone())),
         GroupMsg::FetchProgress { transfer_id: 7, chunks: 8 },
     ];
     let plain = [
@@ -163,9 +161,8 @@ fn later_encodings_are_stable() {
         HostMsg::Fragment(Fragment { message_id: 7, length: 9, offset: 4, bytes: b"xy" }),
     ];
     let mut lines = String::new();
-    for message in
-        plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body }))
-    {
+    let for_group = words.map(|body| HostMsg::Group { identity: 0xEF, body });
+    for message in plain.into_iter().chain(for_group) {
         let mut bytes = Vec::new();
         message.encode(GROUP, &mut bytes);
         assert_eq!(Frame::decode_messages(&bytes), Ok(vec![(GROUP, message)]));
@@ -199,10 +196,8 @@ fn later_encodings_are_stable() {
 #[test]
 fn encodings_round_trip() {
     let messages = sample_messages().into_iter().map(|message| (GROUP, message)).collect();
-    assert_eq!(
-        Frame::decode(&sample_frame()),
-        Ok(Frame { sender: SENDER, to: Some(NodeId(2)), messages })
-    );
+    let expected = Frame { sender: SENDER, to: Some(NodeId(2)), messages };
+    assert_eq!(Frame::decode(&sample_frame()), Ok(expected));
     assert_eq!(SnapshotHeader::decode(&sample_header().encode()).unwrap(), sample_header());
     let mut changes = sample_changes().into_iter();
     for payload in sample_payloads() {
@@ -248,12 +243,10 @@ fn truncated_input_gives_an_error_or_whole_messages() {
 fn corrupt_bytes_cause_no_panic() {
     let chunk = pack_records(&[b"xy".to_vec(), Vec::new()]).remove(0);
     let mut refused = 0;
-    for intact in
-        sample_payloads().into_iter().chain([sample_frame(), sample_header().encode(), chunk])
-    {
-        for (at, byte) in
-            (0..intact.len()).flat_map(|at| [0, 1, 9, 0x80, 0xFF].map(|byte| (at, byte)))
-        {
+    let other_samples = [sample_frame(), sample_header().encode(), chunk];
+    for intact in sample_payloads().into_iter().chain(other_samples) {
+        let changes = (0..intact.len()).flat_map(|at| [0, 1, 9, 0x80, 0xFF].map(|byte| (at, byte)));
+        for (at, byte) in changes {
             let mut bytes = intact.clone();
             bytes[at] = byte;
             _ = (ProposalId::from_payload(&bytes), Payload::decode_change(&bytes));

@@ -60,20 +60,16 @@ impl SessionTable {
             Ok(Command::Open(timeout)) => {
                 // Include the time in the ID, because a salvaged group reuses the indices of its lost commands.
                 let session = Session::from(u128::from(time.0) | u128::from(index) << 64);
-                self.set_state(
-                    session,
-                    Some(SessionState { timeout, used_at: time.0, oldest_pending: 0 }),
-                );
+                let state = SessionState { timeout, used_at: time.0, oldest_pending: 0 };
+                self.set_state(session, Some(state));
                 SessionReply::Opened(session)
             }
             Ok(Command::Run(request, command)) => match self.cached_output(request, time.0) {
                 Ok(Some(output)) => SessionReply::Output(output),
                 Ok(None) => {
                     let output = run(command)?;
-                    self.set_output(
-                        (request.session, request.sequence),
-                        Some(output.encode().into()),
-                    );
+                    let key = (request.session, request.sequence);
+                    self.set_output(key, Some(output.encode().into()));
                     self.evict_if_oversized(request.session);
                     SessionReply::Output(output)
                 }
@@ -104,9 +100,8 @@ impl SessionTable {
         let oldest_pending = oldest_pending.max(state.oldest_pending);
         self.set_state(session, Some(SessionState { used_at, oldest_pending, ..state }));
         self.forget_outputs(session, |it| it < oldest_pending);
-        if sequence.checked_sub(oldest_pending).ok_or(SessionError::Forgotten)?
-            >= PENDING_REQUESTS_MAX
-        {
+        let ahead = sequence.checked_sub(oldest_pending).ok_or(SessionError::Forgotten)?;
+        if ahead >= PENDING_REQUESTS_MAX {
             return Err(SessionError::TooFarAhead);
         }
         let output = self.outputs.get(&(session, sequence));

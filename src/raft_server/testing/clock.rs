@@ -56,10 +56,8 @@ impl Clock for VirtualClock {
     }
 
     fn wall(&self) -> WallTime {
-        WallTime(
-            (START_DATE.0 + self.0.simulation.now().0)
-                .saturating_add_signed(self.0.wall_offset.get()),
-        )
+        let true_time = START_DATE.0 + self.0.simulation.now().0;
+        WallTime(true_time.saturating_add_signed(self.0.wall_offset.get()))
     }
 
     fn sleep_until(&self, deadline: Time) -> impl Future<Output = ()> {

@@ -46,10 +46,8 @@ pub struct ClusterConfig {
 impl ClusterConfig {
     /// The defaults for a group of this many voters.
     pub fn new(seed: u64, voters: u64) -> Self {
-        let host = HostConfig {
-            log_bytes: 1 << 10,
-            ..HostConfig::new(NodeId(1), host_address(NodeId(1)))
-        };
+        let defaults = HostConfig::new(NodeId(1), host_address(NodeId(1)));
+        let host = HostConfig { log_bytes: 1 << 10, ..defaults };
         Self { seed, voters, lanes: 1, group: GroupId(0), host }
     }
 }

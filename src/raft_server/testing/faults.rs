@@ -89,9 +89,8 @@ impl<M: Replicated> Cluster<M> {
                 cluster.sleep(cluster.random_duration(2)).await;
                 cluster.restart_stopped();
                 let inject = cluster.simulation.choose(faults.injectors());
-                if let (Some(inject), Some(node)) =
-                    (inject, cluster.simulation.choose(cluster.nodes()))
-                {
+                let node = cluster.simulation.choose(cluster.nodes());
+                if let (Some(inject), Some(node)) = (inject, node) {
                     inject(&cluster, node);
                 }
             }

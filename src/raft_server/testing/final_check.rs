@@ -161,11 +161,8 @@ impl<M: Replicated> Cluster<M> {
             server.read_barrier().await.ok()?;
             let status = self.status(node).await?;
             let is_led = status.lanes.iter().all(|lane| lane.leader.is_some());
-            if !is_led
-                || status.phase != Phase::Serving
-                || status.is_changing
-                || status.members != members
-            {
+            let has_final_members = !status.is_changing && status.members == members;
+            if !is_led || status.phase != Phase::Serving || !has_final_members {
                 return None;
             }
             counts.push(status.applied);

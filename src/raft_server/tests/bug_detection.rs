@@ -1,13 +1,10 @@
 //! Tests that `testing` catches bugs in users' state machines, and accepts correct ones.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
 
-use super::store::Store;
-use super::{MILLISECOND, N1, N2, N3, SECOND, seed_range};
-use crate::testing::{Cluster, Faults, Simulation};
-use crate::{BoxError, Position, StateMachine};
+use super::*;
+use crate::testing::Simulation;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {

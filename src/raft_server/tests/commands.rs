@@ -1,18 +1,11 @@
 //! Commands and reads: when they are answered, and with what.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use futures_lite::future;
 
-use super::store::Store;
-use super::{
-    MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, rejection,
-    run_on_clusters, seeded_clusters, status,
-};
-use crate::protocol::frame::{GroupMsg, HostMsg};
-use crate::testing::{Cluster, ClusterConfig, Conditions};
-use crate::{COMMAND_BYTES_MAX, Error, Lease, Reason};
+use super::*;
+use crate::{COMMAND_BYTES_MAX, Lease};
 
 #[test]
 fn every_member_takes_commands_and_reads_and_keeps_them_through_a_restart() {

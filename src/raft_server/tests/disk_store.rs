@@ -1,17 +1,12 @@
 //! A state machine on a simulated disk, which gives only the minimum guarantees of a `DiskStateMachine`.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
-use super::MILLISECOND;
-use super::store::Store;
+use super::*;
 use crate::sessions::{SessionStore, Sessions};
-use crate::testing::{Cluster, ClusterConfig, Simulation};
-use crate::{
-    BoxError, DiskStateMachine, OnDisk, Position, RecordReader, RecordWriter, SnapshotId,
-    StateMachine,
-};
+use crate::testing::Simulation;
+use crate::{DiskStateMachine, OnDisk, RecordReader, RecordWriter, SnapshotId};
 
 pub(super) type DiskCluster = Cluster<OnDisk<Sessions<DiskStore>>>;
 
@@ -67,11 +62,8 @@ impl DiskStore {
     }
 
     fn check_failure(&self, operation: &str) -> Result<(), BoxError> {
-        if self.device.failing_op.get() == operation {
-            Err(format!("{operation} fails").into())
-        } else {
-            Ok(())
-        }
+        let fails = self.device.failing_op.get() == operation;
+        if fails { Err(format!("{operation} fails").into()) } else { Ok(()) }
     }
 
     fn simulate_io(

@@ -1,17 +1,9 @@
 //! Tests when servers with empty storage create a group, and when they must not.
 
 use futures_lite::future;
-use sunstar_base::NodeId;
 use sunstar_raft::MessageBody;
 
-use super::store::Store;
-use super::{
-    GROUP, N1, N2, N3, SECOND, drop_messages, extra_host, fill_and_settle, fill_log, lane_count,
-    on_unchecked_clusters, reach_phase, rejection, run_on_clusters, seeded_clusters, status,
-};
-use crate::protocol::frame::{GroupMsg, HostMsg};
-use crate::testing::{Cluster, ClusterConfig, Disk};
-use crate::{ConfigError, GroupConfig, HostConfig, Phase, Reason};
+use super::*;
 
 fn bootstrap(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
     let members = cluster.members(nodes.iter().copied());

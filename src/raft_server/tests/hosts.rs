@@ -1,20 +1,11 @@
 //! Tests many groups on one host, and the shutdown of servers and hosts.
 
-use std::cell::Cell;
-use std::rc::Rc;
-
 use futures_lite::{StreamExt, stream};
-use sunstar_base::GroupId;
 
-use super::store::Store;
-use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, is_ping_or_pong,
-    on_one_cluster, on_unchecked_clusters, run_on_clusters, status,
-};
+use super::*;
+use crate::Server;
 use crate::parts::Transport;
-use crate::protocol::frame::{Frame, HostMsg, SenderInfo};
-use crate::testing::{Cluster, ClusterConfig};
-use crate::{ConfigError, Error, GroupConfig, Reason, Server};
+use crate::protocol::frame::SenderInfo;
 
 /// Starts a further group on all hosts.
 fn start_group(

@@ -1,9 +1,6 @@
 //! Tests lasting faults: slow and broken links, hung and full disks, and wrong wall clocks.
 
-use super::store::Store;
-use super::{N1, N2, N3, SECOND, fill_log, metrics, run_on_clusters, status};
-use crate::testing::{Cluster, ClusterConfig, Conditions};
-use crate::{BoxError, GroupConfig, GroupId, NodeId, Position, Reason, Replicated, StateMachine};
+use super::*;
 
 /// A stateless machine that returns the log time in seconds.
 #[derive(Debug, Default, PartialEq)]

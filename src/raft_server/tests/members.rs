@@ -1,18 +1,7 @@
 //! Changes of the members and of the leaders.
 
-use std::cell::Cell;
-use std::rc::Rc;
-
-use sunstar_base::NodeId;
-
-use super::store::Store;
-use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, extra_host, fill_and_settle, fill_log,
-    is_ping_or_pong, on_unchecked_clusters, reach_phase, rejection, run_on_clusters,
-    seeded_clusters, status,
-};
-use crate::testing::{Cluster, Disk, Task};
-use crate::{ConfigError, Error, GroupConfig, HostConfig, Phase, Reason};
+use super::*;
+use crate::testing::Task;
 
 /// Submits commands through `node` for a few seconds. Each must succeed, unless an installed snapshot hides its result.
 fn spawn_write_load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {

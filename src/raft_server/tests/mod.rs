@@ -27,16 +27,21 @@ mod slow_machine;
 mod snapshots;
 mod store;
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use sunstar_base::{GroupId, NodeId, Time};
 
 use self::store::Store;
 use crate::parts::{Parts, TimeoutDetector};
-use crate::protocol::frame::{Frame, HostMsg};
+use crate::protocol::frame::{Frame, GroupMsg, HostMsg};
 use crate::protocol::reassembly::Reassembler;
-use crate::testing::{Cluster, ClusterConfig, Disk, VirtualClock};
-use crate::{Error, Host, HostConfig, Metrics, Phase, Reason, Replicated, Status};
+use crate::testing::{Cluster, ClusterConfig, Conditions, Disk, Faults, VirtualClock};
+use crate::{
+    BoxError, ConfigError, Error, GroupConfig, Host, HostConfig, Metrics, Phase, Position, Reason,
+    Replicated, StateMachine, Status,
+};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);

@@ -2,16 +2,8 @@
 
 use futures_lite::future::{poll_once, zip};
 
-use super::store::Store;
-use super::{
-    GROUP, N1, N2, N3, SECOND, fill_log, metrics, on_one_cluster, run_on_clusters, seed_range,
-    seeded_config, status,
-};
-use crate::testing::Cluster;
-use crate::{
-    BoxError, Error, Event, Events, GroupConfig, MemberChange, NodeId, Phase, Position, Reason,
-    StateMachine,
-};
+use super::*;
+use crate::{Event, Events, MemberChange};
 
 /// Records the voter count after each change. Vetoes learners, and fewer than three voters.
 #[derive(Debug, Default, PartialEq)]

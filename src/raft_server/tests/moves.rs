@@ -1,16 +1,9 @@
 //! Tests moving groups to other hosts or addresses, and importing exported groups.
 
 use super::disk_store::{DiskStore, disk_cluster};
-use super::store::Store;
-use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, extra_host, fill_and_settle, fill_log, lane_count,
-    on_one_cluster, on_unchecked_clusters, rejection, seeded_clusters, seeded_config, status,
-};
+use super::*;
 use crate::sessions::Sessions;
-use crate::testing::{Cluster, Disk};
-use crate::{
-    ConfigError, ExportMode, GroupConfig, GroupId, HostConfig, Members, NodeId, Reason, Replicated,
-};
+use crate::{ExportMode, Members};
 
 const NEW_GROUP: GroupId = GroupId(7);
 
@@ -161,7 +154,7 @@ fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
             let members = cluster.members([N1, N2, N3]);
             let config = GroupConfig::with_lanes(NEW_GROUP, members, lane_count(seed / 2));
             let start = async |node| {
-                let store = DiskStore::open(cluster.simulation(), std::rc::Rc::default());
+                let store = DiskStore::open(cluster.simulation(), Rc::default());
                 let machine = Sessions::open(store).unwrap();
                 cluster.host(node).unwrap().start_on_disk(config.clone(), machine).await.unwrap()
             };
@@ -171,7 +164,7 @@ fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
             let importer = start(N2).await;
             let reason = rejection(importer.submit("fx").await);
             assert!(matches!(reason, Reason::NotFound), "it is the only voter");
-            assert_eq!(importer.status().await.unwrap().phase, crate::Phase::CatchingUp);
+            assert_eq!(importer.status().await.unwrap().phase, Phase::CatchingUp);
             for server in [start(N3).await, early, importer] {
                 assert_eq!(server.submit_once(request, "fx").await.unwrap(), Ok(601));
                 let list = server.read_stale(|it| it.committed.store.get(b'f')).unwrap();

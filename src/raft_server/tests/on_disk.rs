@@ -1,16 +1,7 @@
 //! State machines that store their own state.
 
-use std::rc::Rc;
-
 use super::disk_store::{DiskCluster, DiskStore, SimDevice, disk_cluster};
-use super::store::Store;
-use super::{
-    GROUP, N1, N2, N3, SECOND, drop_messages, fill_and_settle, fill_log, metrics,
-    on_unchecked_clusters, rejection, seed_range, seeded_config, status,
-};
-use crate::protocol::frame::{GroupMsg, HostMsg};
-use crate::testing::ClusterConfig;
-use crate::{GroupConfig, NodeId, Reason};
+use super::*;
 
 fn on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
     for seed in seed_range(0..2) {

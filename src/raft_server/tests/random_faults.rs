@@ -2,19 +2,14 @@
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
-use std::time::Duration;
 
 use futures_lite::future;
 use sunstar_base::{Sequence, SessionId};
 use sunstar_history::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 use sunstar_testbed::extent;
 
-use super::store::Store;
-use super::{SECOND, drop_messages, seed_range, status};
-use crate::protocol::frame::HostMsg;
-use crate::testing::{Cluster, ClusterConfig, Faults};
-use crate::{Error, GroupConfig, GroupId, Lease, NodeId, Phase};
+use super::*;
+use crate::Lease;
 
 const CLIENT_COUNT: u64 = 5;
 const KEY_COUNT: u8 = 3;
@@ -128,14 +123,12 @@ async fn random_call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<H
     let key = u8::try_from(cluster.random(KEY_COUNT.into())).expect("below KEY_COUNT");
     let (value, invoked) = (format!("{number};").into_bytes(), cluster.simulation().now());
     let (command, kind) = ([&[key], &value[..]].concat(), cluster.random(5));
-    let (operation, result) = match kind {
-        0 | 1 => (Operation::Get, server.read(move |it| it.get(key)).await.map(answer_for_get)),
-        2 => (
-            Operation::Append { value },
-            server.enqueue(command).await.map(|()| answer_for_append(0)),
-        ),
-        _ => (Operation::Append { value }, server.submit(command).await.map(answer_for_append)),
+    let result = match kind {
+        0 | 1 => server.read(move |it| it.get(key)).await.map(answer_for_get),
+        2 => server.enqueue(command).await.map(|()| answer_for_append(0)),
+        _ => server.submit(command).await.map(answer_for_append),
     };
+    let operation = if kind < 2 { Operation::Get } else { Operation::Append { value } };
     let History { records, enqueue_indices } = &mut *history.borrow_mut();
     enqueue_indices.extend((kind == 2 && result.is_ok()).then_some(records.len()));
     let begun = Begun { client: number, key: vec![key], operation, invoked };

@@ -1,10 +1,6 @@
 //! Tests salvaging a group that has lost its majority.
 
-use sunstar_base::{GroupId, NodeId};
-
-use super::store::Store;
-use super::{GROUP, N1, N2, N3, SECOND, fill_log, on_unchecked_clusters, status};
-use crate::{ConfigError, Reason};
+use super::*;
 
 #[test]
 fn salvage_recovers_all_commands_stored_on_a_survivor() {

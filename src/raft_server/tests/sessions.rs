@@ -1,16 +1,10 @@
 //! Tests that retried commands are executed only once.
 
-use std::cell::Cell;
-use std::rc::Rc;
-
 use sunstar_testbed::extent;
 
 use super::disk_store::disk_cluster;
-use super::store::Store;
-use super::{MILLISECOND, N1, N2, SECOND, seed_range, seeded_config};
+use super::*;
 use crate::sessions::{Session, SessionError, SessionReply, Sessions};
-use crate::testing::{Cluster, Faults};
-use crate::{BoxError, Position, Replicated, StateMachine};
 
 /// Runs three clients that each append to a list, resubmitting each command until answered twice. Counts unknown outcomes.
 fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(

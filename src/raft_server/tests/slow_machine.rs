@@ -1,15 +1,10 @@
 //! A state machine that takes half a second for each command.
 
-use std::cell::Cell;
-use std::rc::Rc;
+use sunstar_base::{Micros, WallTime};
 
-use sunstar_base::{Micros, NodeId, Time, WallTime};
-
-use super::store::Store;
-use super::{GROUP, SECOND, seeded_clusters};
-use crate::parts::{Clock, Parts, TimeoutDetector};
-use crate::testing::{Cluster, Disk, VirtualClock};
-use crate::{BoxError, GroupConfig, GroupId, Host, HostConfig, Members, Position, StateMachine};
+use super::*;
+use crate::Members;
+use crate::parts::Clock;
 
 /// Virtual time plus the time spent in the state machine. Only the latter advances within an event-loop turn.
 struct SlowedClock(VirtualClock, Rc<Cell<Micros>>);

@@ -1,16 +1,7 @@
 //! Tests snapshots of various sizes and shapes, and storage failures.
 
-use std::cell::Cell;
-use std::rc::Rc;
-
-use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_and_settle, fill_log,
-    run_on_clusters, seed_range, seeded_config, status,
-};
+use super::*;
 use crate::parts::{CHUNK_BYTES_MAX, StorageError};
-use crate::protocol::frame::{GroupMsg, HostMsg};
-use crate::testing::{Cluster, Conditions};
-use crate::{BoxError, Error, Position, Reason, StateMachine};
 
 /// A state machine where each command is a length, and adds a record of that many bytes.
 #[derive(Default)]

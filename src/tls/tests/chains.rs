@@ -68,9 +68,8 @@ fn chains_are_judged_as_openssl_judges_them() {
             Err(Error::InvalidCertificate(NotValidForNameContext { .. })) => true,
             verified => verified.is_ok(),
         });
-        accepted
-            != ["server", "client"]
-                .map(|it| expected.contains(it) && !expected.contains("stricter"))
+        let is_expected = |role: &str| expected.contains(role) && !expected.contains("stricter");
+        accepted != ["server", "client"].map(is_expected)
     };
     let different: Vec<_> = VERDICTS.lines().filter(differs).collect();
     assert!(different.is_empty() && VERDICTS.lines().count() > 200, "{different:#?}");

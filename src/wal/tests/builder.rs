@@ -1,14 +1,10 @@
 //! Tests that a rebuilt log has the same contents as the logs it was built from.
 
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
-use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::scenario::{RecoveredGroups, TestLog};
-use crate::testing::{Disk, test_config};
-use crate::{
-    BLOCK, BuildStep, EntryRecord, HardStateRecord, LogBuilder, LogConfig, LogError, LossRecord,
-    RecoveredGroup, SEGMENT_BYTES_MIN, SegmentId, SnapshotMark,
-};
+use super::*;
+use crate::{BuildStep, LogBuilder, SEGMENT_BYTES_MIN};
 
 pub(super) fn build_log(config: LogConfig, groups: &RecoveredGroups) -> Disk {
     let mut disk = Disk::default();

@@ -1,15 +1,12 @@
 //! Tests which data is lost to damage, and how the log resumes.
 
 use sunstar_base::checksum::crc32c;
-use sunstar_base::{Index, NodeId, Term};
 
 use super::inspect::view_log;
 use super::scenario::{G1, G2, TestLog, indices, make_entry};
+use super::*;
+use crate::Damage;
 use crate::batch::{self, Batch, BatchHeader};
-use crate::{
-    BLOCK, BatchNumber, Damage, HardStateRecord, LogError, LossRecord, RecoveredGroup, SegmentId,
-    SnapshotMark,
-};
 
 /// Returns the indices of the group's surviving entries, and the kind of data that it lost.
 fn kept(group: &RecoveredGroup) -> (Vec<u64>, Option<u8>) {
@@ -169,11 +166,8 @@ fn a_data_loss_record_does_not_cover_later_damage() {
 
     damage_header(&mut wal, batches[1]);
     let found = wal.restart();
-    assert_eq!(
-        kept(&found[&G1]),
-        (vec![1], Some(LossRecord::LOST_VOTES)),
-        "its entry 2 was there then"
-    );
+    let expected = (vec![1], Some(LossRecord::LOST_VOTES));
+    assert_eq!(kept(&found[&G1]), expected, "its entry 2 was there then");
     wal.stage_lost_votes(G1, Index(1));
     wal.append(G1, 2, b"again");
     assert_eq!(kept(&wal.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));

@@ -1,13 +1,11 @@
 //! Tests the end mark file, which records the last durable batch, and logs that end before that batch.
 
 use sunstar_base::checksum::crc32c;
-use sunstar_base::{CoreId, Index, NodeId, Term, Time};
+use sunstar_base::{CoreId, Time};
 
 use super::scenario::{G1, TestLog, indices};
-use crate::testing::{Disk, test_config};
-use crate::{
-    BLOCK, BatchNumber, EndMark, EndMarkFault, HardStateRecord, LogError, LossRecord, SegmentId,
-};
+use super::*;
+use crate::{EndMark, EndMarkFault};
 
 fn write_end_mark(wal: &mut TestLog) {
     wal.disk.write_end_mark(wal.config, wal.log.durable_data_batch());

@@ -2,11 +2,11 @@
 
 use expect_test::expect_file;
 use sunstar_base::hex_dump;
-use sunstar_base::{Bytes, ClusterId, GroupId, Incarnation, Index, NodeId, Term, WallTime};
+use sunstar_base::{ClusterId, Incarnation};
 
 use super::scenario::TestLog;
-use crate::testing::Disk;
-use crate::{BLOCK, EntryRecord, HardStateRecord, SegmentId, SnapshotMark, Superblock};
+use super::*;
+use crate::Superblock;
 
 #[test]
 fn the_log_matches_its_golden_file() {

@@ -1,13 +1,8 @@
 //! Tests the inspection of intact and damaged logs.
 
-use sunstar_base::{Index, NodeId, Term, WallTime};
-
 use super::scenario::{G1, make_entry};
-use crate::testing::{Disk, test_config};
-use crate::{
-    BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogError, LogView, SegmentId,
-    SegmentView,
-};
+use super::*;
+use crate::{LogView, SegmentView};
 
 /// Returns a disk with a preamble and three one-entry batches, each durable before the next was sealed.
 fn sample_disk() -> Disk {

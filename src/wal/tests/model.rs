@@ -4,15 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use fastrand::Rng;
-use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::builder::build_log;
+use super::*;
+use crate::ReadSpan;
 use crate::record::{GroupRecord, Record};
-use crate::testing::{Disk, test_config};
-use crate::{
-    BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, ReadSpan, RecoveredGroup,
-    SegmentWrite, SnapshotMark,
-};
 
 const GROUP_COUNT: u32 = 4;
 const SEGMENT_BLOCKS: u64 = 16;

@@ -2,13 +2,8 @@
 
 use std::ops::Range;
 
-use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
-
-use crate::testing::{Disk, test_config};
-use crate::{
-    BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, LogError, LossRecord,
-    RecoveredGroup, RecoveredLog, SegmentId, SegmentWrite, SnapshotMark,
-};
+use super::*;
+use crate::RecoveredLog;
 
 pub(super) const G1: GroupId = GroupId(1);
 pub(super) const G2: GroupId = GroupId(2);
@@ -444,8 +439,7 @@ fn one_entry_may_be_larger_than_a_batch() {
 #[test]
 #[should_panic(expected = "do not fit an empty segment")]
 fn an_entry_larger_than_a_segment_is_a_bug() {
-    let mut wal = TestLog::new(16);
-    wal.seal_entry(G1, 1, &vec![7; 16 * BLOCK]);
+    TestLog::new(16).seal_entry(G1, 1, &vec![7; 16 * BLOCK]);
 }
 
 #[test]

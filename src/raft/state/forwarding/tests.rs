@@ -33,12 +33,9 @@ fn request_ids_are_tracked_per_sender_restart() {
     assert!(forwarding.record_if_new(NodeId(1), later_run | 3));
     assert!(forwarding.record_if_new(NodeId(1), 3), "numbers may begin lower in the next life");
     assert!(forwarding.record_if_new(NodeId(2), 3));
-    let duplicates = [(1, later_run | 3), (1, 3), (2, 3)];
-    assert!(
-        duplicates
-            .into_iter()
-            .all(|(node, request)| !forwarding.record_if_new(NodeId(node), request))
-    );
+    for (node, duplicate) in [(1, later_run | 3), (1, 3), (2, 3)] {
+        assert!(!forwarding.record_if_new(NodeId(node), duplicate));
+    }
 }
 
 #[test]

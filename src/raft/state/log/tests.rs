@@ -59,11 +59,8 @@ fn a_read_is_bounded_but_never_empty() {
     let mut entries = Vec::new();
     assert_eq!(log.read_entries(Index(2), 0, 0, &mut entries), entry_cost);
     assert_eq!(entry_indexes(&entries), [2]);
-    assert_eq!(
-        log.read_entries(Index(3), entry_cost - 1, 9, &mut entries),
-        0,
-        "it is not empty any more"
-    );
+    let bytes_read = log.read_entries(Index(3), entry_cost - 1, 9, &mut entries);
+    assert_eq!(bytes_read, 0, "it is not empty any more");
     assert_eq!(log.read_entries(Index(3), usize::MAX, 1, &mut entries), 0, "one is enough");
     assert_eq!(log.read_entries(Index(3), 2 * entry_cost, 9, &mut entries), 2 * entry_cost);
     assert_eq!(entry_indexes(&entries), [2, 3, 4]);

@@ -6,11 +6,8 @@ use super::*;
 const HEARTBEAT: Micros = Micros(100);
 
 fn config_with_window(messages: usize, bytes: usize) -> RaftConfig {
-    RaftConfig {
-        in_flight_messages_max: messages,
-        in_flight_bytes_max: bytes,
-        ..RaftConfig::new(GroupId(1), NodeId(1))
-    }
+    let defaults = RaftConfig::new(GroupId(1), NodeId(1));
+    RaftConfig { in_flight_messages_max: messages, in_flight_bytes_max: bytes, ..defaults }
 }
 
 /// Returns the progress of a follower that has acknowledged the leader's whole log of five entries.
@@ -55,10 +52,8 @@ fn the_window_fills_by_count_or_bytes_and_empties_by_acknowledgement() {
     progress.append_sent(Time(1), Index(6), 40);
     progress.append_sent(Time(1), Index(7), 40);
     assert!(progress.may_send(&config_with_window(3, 100)));
-    assert!(
-        !progress.may_send(&config_with_window(2, 100))
-            && !progress.may_send(&config_with_window(3, 80))
-    );
+    assert!(!progress.may_send(&config_with_window(2, 100)));
+    assert!(!progress.may_send(&config_with_window(3, 80)));
     progress.acknowledge(Time(2), Index(7), Index(0));
     assert!(progress.may_send(&config_with_window(1, 1)));
     progress.check_invariants(Index(7));
@@ -85,10 +80,8 @@ fn a_heartbeat_response_reveals_lost_appends() {
 fn the_snapshot_state_ends_once_appends_can_resume() {
     let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
     progress.become_snapshot(Time(0));
-    assert!(
-        !progress.may_send(&config_with_window(9, 9))
-            && !progress.handle_rejection(Index(9), Index(2))
-    );
+    assert!(!progress.may_send(&config_with_window(9, 9)));
+    assert!(!progress.handle_rejection(Index(9), Index(2)));
     progress.acknowledge(Time(0), Index(6), Index(8));
     assert!(progress.awaits_snapshot(), "entry 7 is forgotten");
     progress.acknowledge(Time(0), Index(8), Index(8));

@@ -27,7 +27,9 @@ fn golden_messages() -> Vec<(Message, Vec<u8>)> {
     let refused = |refusal| B::ProposeResponse { request, result: Err(refusal) };
     let standing = Standing { certain: true, blank: false, last: Some((term, index)) };
     let (promised, clock, provisional) = (Micros(11), Time(12), true);
-    let payload = Bytes::copy_of(b"c");
+    let (kind, payload) = (EntryKind::Configuration, Bytes::copy_of(b"c"));
+    let rejection =
+        B::AppendReject { rejected_index: index, hint_index: other, hint_term: term, provisional };
     let bodies = [
         (B::PreVote { last_index: index, last_term: term }, bytes!(1[7][8])),
         (B::PreVoteResponse { granted: true }, bytes!(2 1)),
@@ -38,15 +40,7 @@ fn golden_messages() -> Vec<(Message, Vec<u8>)> {
             bytes!(5 [7] [8] [9] [2] [4] [5] [6] 1 [2] b'a' b'b' [4] [5] [6] 2 [0]),
         ),
         (B::AppendResponse { match_index: index, provisional, partial: false }, bytes!(6 [7] 1 0)),
-        (
-            B::AppendReject {
-                rejected_index: index,
-                hint_index: other,
-                hint_term: term,
-                provisional,
-            },
-            bytes!(7 [7] [9] [8] 1),
-        ),
+        (rejection, bytes!(7 [7] [9] [8] 1)),
         (B::Heartbeat { commit_index: index, round: 10 }, bytes!(8[7][10])),
         (
             B::HeartbeatResponse { round: 10, commit_index: index, promised, clock, provisional },
@@ -57,10 +51,7 @@ fn golden_messages() -> Vec<(Message, Vec<u8>)> {
         (B::ReadIndexResponse { request, index: None }, bytes!(11 [10] 0)),
         (B::TimeoutNow, bytes!(12)),
         (B::WhoLeads, bytes!(13)),
-        (
-            B::Propose { request, kind: EntryKind::Configuration, payload },
-            bytes!(14 [10] 3 [1] b'c'),
-        ),
+        (B::Propose { request, kind, payload }, bytes!(14 [10] 3 [1] b'c')),
         (B::ProposeResponse { request, result: Ok((term, index)) }, bytes!(15 [10] 1 [8] [7])),
         (refused(Refusal::NotLeader { leader: Some(NodeId(3)) }), bytes!(15 [10] 0 1 1 [3])),
         (refused(Refusal::Overloaded), bytes!(15 [10] 0 2)),
@@ -129,11 +120,8 @@ fn stored_values_have_the_documented_bytes_and_survive_damage() {
     let command = (entry(EntryKind::Command, b"a"), bytes!(1 [4] [5] [6] 1 [1] b'a'));
     check_encoding(&command, Entry::encode, Entry::decode);
     for (vote, bytes) in [(None, bytes!(1 [4] 0)), (Some(NodeId(2)), bytes!(1 [4] 1 [2]))] {
-        check_encoding(
-            &(HardState { term: Term(4), vote }, bytes),
-            HardState::encode,
-            HardState::decode,
-        );
+        let state = HardState { term: Term(4), vote };
+        check_encoding(&(state, bytes), HardState::encode, HardState::decode);
     }
     let configuration = Configuration::new([NodeId(9)]);
     let change = entry(EntryKind::Configuration, &configuration.encode());

@@ -43,10 +43,8 @@ impl Directory {
         let path = std::path::absolute(path).map_err(io_error("find the directory", path))?;
         create_durably(&path)?;
         if !path.is_dir() {
-            return Err(unusable_error(
-                &path,
-                "it is not a directory. Name a directory for this host",
-            ));
+            let detail = "it is not a directory. Name a directory for this host";
+            return Err(unusable_error(&path, detail));
         }
         let handle = File::open(&path).map_err(io_error("open", &path))?;
         let mut waited = Duration::ZERO;

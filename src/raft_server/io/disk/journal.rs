@@ -238,9 +238,8 @@ impl Journal {
                 self.spares.await_segment(&mut self.wal, directory).await?;
                 if !self.wal.has_spare() {
                     if reply.is_canceled() {
-                        return Err(io_error("write the log in", directory.path())(
-                            io::ErrorKind::StorageFull.into(),
-                        ));
+                        let error = io::Error::from(io::ErrorKind::StorageFull);
+                        return Err(io_error("write the log in", directory.path())(error));
                     }
                     self.publish_disk_full(directory);
                     sleep(SPARE_POLL_INTERVAL).await;

@@ -96,10 +96,8 @@ fn check_empty(directory: &Directory, listing: &DirectoryListing) -> Result<(), 
         }
         Some(name) => format!("it holds other files, such as {name:?}"),
     };
-    Err(unusable_error(
-        directory.path(),
-        format!("{cause}. Give this host a new or empty directory"),
-    ))
+    let detail = format!("{cause}. Give this host a new or empty directory");
+    Err(unusable_error(directory.path(), detail))
 }
 
 async fn read_log(
@@ -180,10 +178,8 @@ fn map_error(directory: &Directory, error: &LogError, headless: Option<SegmentId
             (segment, "its header is blank".to_owned())
         }
         (LogError::MissingSegment { start }, None) => {
-            return damaged_error(
-                directory.path(),
-                format!("no segment begins with batch {start}"),
-            );
+            let detail = format!("no segment begins with batch {start}");
+            return damaged_error(directory.path(), detail);
         }
         (&LogError::Corrupt { segment, offset, batch, .. }, None) => {
             (segment, format!("batch {batch} at offset {offset} cannot be read"))

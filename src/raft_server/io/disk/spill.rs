@@ -58,10 +58,8 @@ impl SpillFile {
             while let Some(entry) = entries.next_if(|_| bytes.len() < CHUNK_BYTES_MAX) {
                 encode_spilled_entry(&entry, &mut bytes);
             }
-            let (file, block) = (
-                self.file(),
-                SpillBlock { first_index, offset, bytes: bytes.len(), checksum: crc32c(&bytes) },
-            );
+            let (file, checksum) = (self.file(), crc32c(&bytes));
+            let block = SpillBlock { first_index, offset, bytes: bytes.len(), checksum };
             // Sync each block. Otherwise the kernel would later flush all blocks at once, which would delay log writes.
             let written = self
                 .worker
@@ -83,10 +81,8 @@ impl Spill for SpillFile {
         &self,
         from: Index,
     ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>> {
-        let (file, block) = (
-            self.file(),
-            self.blocks[self.blocks.partition_point(|it| it.first_index <= from) - 1],
-        );
+        let file = self.file();
+        let block = self.blocks[self.blocks.partition_point(|it| it.first_index <= from) - 1];
         Box::pin(async move {
             let read = self.worker.run(move |()| {
                 let mut bytes = vec![0; block.bytes];

@@ -50,10 +50,8 @@ impl TestNode {
     }
 
     fn config(&self) -> HostConfig {
-        HostConfig {
-            request_timeout: TEST_TIMEOUT,
-            ..HostConfig::new(self.node, self.port.address)
-        }
+        let defaults = HostConfig::new(self.node, self.port.address);
+        HostConfig { request_timeout: TEST_TIMEOUT, ..defaults }
     }
 
     fn io_config(&self) -> IoConfig {
@@ -61,12 +59,11 @@ impl TestNode {
     }
 
     fn spawn(&self, group: &GroupConfig) -> Handle<AppendMachine> {
-        self.spawn_on(IoBackend::Auto, group)
+        self.spawn_with(IoConfig { backend: IoBackend::Auto, ..self.io_config() }, group)
     }
 
-    fn spawn_on(&self, backend: IoBackend, group: &GroupConfig) -> Handle<AppendMachine> {
-        let host =
-            HostHandle::spawn(self.config(), IoConfig { backend, ..self.io_config() }).unwrap();
+    fn spawn_with(&self, io: IoConfig, group: &GroupConfig) -> Handle<AppendMachine> {
+        let host = HostHandle::spawn(self.config(), io).unwrap();
         host.start(group.clone(), AppendMachine::default).wait().unwrap()
     }
 }
@@ -135,7 +132,8 @@ fn hosts_on_both_backends_form_a_group_and_swap_backends() {
     let nodes = [1, 2].map(TestNode::new);
     let (group, mut expected) = (group_config(&nodes), Vec::<u8>::new());
     for backends in [[Epoll, Auto], [Auto, Epoll]] {
-        let servers = [0, 1].map(|it| nodes[it].spawn_on(backends[it], &group));
+        let io = |at: usize| IoConfig { backend: backends[at], ..nodes[at].io_config() };
+        let servers = [0, 1].map(|at| nodes[at].spawn_with(io(at), &group));
         for (byte, server) in (1..).zip(&servers) {
             server.ready().wait().unwrap();
             assert!(read_machine_state(server) == expected);
@@ -161,8 +159,7 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
     let servers =
         [(&nodes[0], IoBackend::Auto), (&nodes[1], IoBackend::Epoll)].map(|(node, backend)| {
             let io = IoConfig { backend, tls: Some(tls.clone()), ..node.io_config() };
-            let host = HostHandle::spawn(node.config(), io).unwrap();
-            host.start(group_config(&nodes), AppendMachine::default).wait().unwrap()
+            node.spawn_with(io, &group_config(&nodes))
         });
     servers[0].submit("secret").wait().unwrap();
     assert_eq!(read_machine_state(&servers[1]), b"secret");
@@ -280,11 +277,8 @@ fn a_spawned_host_honours_thread_name_cpu_and_listen_address() {
     let (node, elsewhere) = (TestNode::new(7), ReservedPort::new());
     let allowed = sched_getaffinity(None).unwrap();
     let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| allowed.is_set(cpu)).unwrap();
-    let io = IoConfig {
-        cpu: Some(cpu),
-        listen: Some(elsewhere.address.to_string()),
-        ..node.io_config()
-    };
+    let listen = Some(elsewhere.address.to_string());
+    let io = IoConfig { cpu: Some(cpu), listen, ..node.io_config() };
     let host = HostHandle::spawn(node.config(), io).unwrap();
     let server = host.start(group_config([&node]), AppendMachine::default).wait().unwrap();
     let seen = server.read_stale(|_| (thread::current(), sched_getaffinity(None).unwrap()));

@@ -68,9 +68,7 @@ impl SendQueue {
     /// Consumes `count` bytes that were written to the socket.
     pub(super) fn advance(&mut self, count: usize) {
         self.written_bytes += count;
-        while let Some(packet) =
-            self.packets.pop_front_if(|first| first.size() <= self.written_bytes)
-        {
+        while let Some(packet) = self.packets.pop_front_if(|it| it.size() <= self.written_bytes) {
             self.written_bytes -= packet.size();
             self.bytes -= packet.body.len() + FRAME_OVERHEAD;
         }

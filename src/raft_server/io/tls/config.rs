@@ -35,9 +35,8 @@ impl TlsConfig {
         // Use absolute paths, because the working directory may change before the files are reloaded.
         let [certificate, key, ca] = [certificate.as_ref(), key.as_ref(), authority.as_ref()]
             .map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
-        let config = Self {
-            files: NodeFiles { certificate, key, peer_identity: None, ca, client_ca: None },
-        };
+        let files = NodeFiles { certificate, key, peer_identity: None, ca, client_ca: None };
+        let config = Self { files };
         config.load(None)?;
         Ok(config)
     }

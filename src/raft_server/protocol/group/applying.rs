@@ -72,10 +72,8 @@ impl Replica {
                     }
                     Payload::Commands(commands) => {
                         let (remaining_bytes, time) = (commands.remaining_bytes(), entry.timestamp);
-                        self.execute(
-                            context,
-                            PartialEntry { payload, remaining_bytes, time, replies },
-                        )?;
+                        let partial = PartialEntry { payload, remaining_bytes, time, replies };
+                        self.execute(context, partial)?;
                     }
                 }
             }

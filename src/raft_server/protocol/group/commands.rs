@@ -117,10 +117,8 @@ impl CommandQueue {
 
     pub(super) fn next_send_at(&self) -> Time {
         let oldest = self.sent.first_key_value().map(|(_, sent)| sent.sent_at);
-        let open = self
-            .unsent
-            .first_key_value()
-            .filter(|(_, batch)| self.unsent.len() == 1 && batch.payload.holds_commands());
+        let only_batch = self.unsent.first_key_value().filter(|_| self.unsent.len() == 1);
+        let open = only_batch.filter(|(_, batch)| batch.payload.holds_commands());
         open.map_or(Time(0), |(_, batch)| self.batch_delay.send_at(batch.payload.len(), oldest))
             .max(self.backoff_until)
     }
@@ -194,10 +192,8 @@ impl CommandQueue {
         let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.attempt_count };
         let payload = Bytes::copy_of(batch.payload.with_id(ticket));
         self.sent_bytes += payload.len();
-        self.sent.insert(
-            ticket.attempt,
-            SentBatch { batch, lane, term, sent_at: now, index: None, is_untracked: false },
-        );
+        let sent = SentBatch { batch, lane, term, sent_at: now, index: None, is_untracked: false };
+        self.sent.insert(ticket.attempt, sent);
         (ticket.attempt, payload)
     }
 
@@ -209,9 +205,8 @@ impl CommandQueue {
 
     /// Fails a proposal that the leader denied and would deny again.
     pub(super) fn fail_denied(&mut self, ticket: ProposalId, reason: &Reason) {
-        let batch = (ticket.proposer_id == self.proposer_id)
-            .then(|| self.take_sent(ticket.attempt))
-            .flatten();
+        let is_own = ticket.proposer_id == self.proposer_id;
+        let batch = if is_own { self.take_sent(ticket.attempt) } else { None };
         for reply in batch.into_iter().flat_map(|batch| self.release_batch(batch)) {
             reply.fail(Error::Rejected(reason.clone()));
         }
@@ -356,9 +351,8 @@ impl CommandQueue {
     }
 
     fn own_attempt_number(&self, payload: &[u8]) -> Option<u64> {
-        ProposalId::from_payload(payload)
-            .filter(|it| it.proposer_id == self.proposer_id)
-            .map(|it| it.attempt)
+        let ProposalId { proposer_id, attempt } = ProposalId::from_payload(payload)?;
+        (proposer_id == self.proposer_id).then_some(attempt)
     }
 
     fn take_sent(&mut self, attempt: u64) -> Option<Batch> {

@@ -36,10 +36,8 @@ impl Importer {
         let InitialConfig { members, lanes } = import.founding.clone();
         check_founder(context, &members)?;
         let alone = Members::new([(context.node(), &context.config.address)]);
-        let founding = FoundingRecord {
-            identity: context.random.u64(..),
-            config: InitialConfig { members: alone, lanes },
-        };
+        let config = InitialConfig { members: alone, lanes };
+        let founding = FoundingRecord { identity: context.random.u64(..), config };
         let roster = Roster { generation: IMPORT_GENERATION, members, ..founding.first_roster() };
         let ExportPreamble { commands, time, .. } = import.preamble;
         let mut cut = Cut { index: SNAPSHOT_INDEX, ..Cut::first(founding.log_ids(import.group)) };
@@ -51,10 +49,8 @@ impl Importer {
                 ..Point::default()
             };
         }
-        Ok(Self {
-            header: SnapshotHeader { founding, roster, commands, cut, contents: BodyKind::PLAIN },
-            import: Some(import),
-        })
+        let header = SnapshotHeader { founding, roster, commands, cut, contents: BodyKind::PLAIN };
+        Ok(Self { header, import: Some(import) })
     }
 
     /// Handles a job's result and starts the next step of the import. Returns [`Reason::Stopped`] when finished.
@@ -73,10 +69,9 @@ impl Importer {
         match stored.map(|snapshot| snapshot.header.contents) {
             None => {
                 let roster = self.header.founding.first_roster();
-                work.save_empty_snapshot(
-                    context,
-                    SnapshotHeader { roster, contents: BodyKind::Tombstone, ..self.header.clone() },
-                );
+                let tombstone =
+                    SnapshotHeader { roster, contents: BodyKind::Tombstone, ..self.header.clone() };
+                work.save_empty_snapshot(context, tombstone);
             }
             Some(BodyKind::Tombstone) => self.write_logs(context, work, &import.preamble),
             Some(_) => return Err(Reason::Config(ConfigError::Stored(work.id))),

@@ -26,12 +26,10 @@ impl Replica {
         fetched_chunks: u64,
     ) {
         let check_at = context.after_timeouts(IDLE_ELECTION_TIMEOUTS_MAX);
-        self.snapshots
-            .lagging
-            .insert(node, LaggingMember { fetched_chunks, check_at, lag: u64::MAX });
-        if let Some(sending) =
-            self.snapshots.outgoing.get_mut(&node).filter(|it| it.transfer_id == transfer)
-        {
+        let member = LaggingMember { fetched_chunks, check_at, lag: u64::MAX };
+        self.snapshots.lagging.insert(node, member);
+        let outgoing = self.snapshots.outgoing.get_mut(&node);
+        if let Some(sending) = outgoing.filter(|it| it.transfer_id == transfer) {
             sending.expires_at = check_at;
         }
     }

@@ -103,20 +103,16 @@ impl Replica {
         (change, expected): &(Change, Option<Members>),
     ) -> Result<bool, ChangeDenial> {
         let has_pending = |lane: &Lane| {
-            self.merge
-                .point(lane.log)
-                .is_some_and(|point| point.index < lane.last_change.min(lane.raft.last_index()))
+            let last_change = lane.last_change.min(lane.raft.last_index());
+            self.merge.point(lane.log).is_some_and(|point| point.index < last_change)
                 || lane.output.entries.iter().any(is_roster_change)
         };
         if self.lanes.iter().any(has_pending) {
             return Ok(false);
         }
         // Accept a no-op or invalid change here. Its caller gets the result when it is applied.
-        let Ok(Some(seen)) =
-            self.roster.clone().apply(change, self.charter.config.lanes, |_| false)
-        else {
-            return Ok(true);
-        };
+        let applied = self.roster.clone().apply(change, self.charter.config.lanes, |_| false);
+        let Ok(Some(seen)) = applied else { return Ok(true) };
         if expected.as_ref().is_some_and(|expected| *expected != seen.old) {
             return Err(ChangeDenial::MembersDiffer(seen.old));
         }

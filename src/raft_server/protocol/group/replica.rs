@@ -150,11 +150,9 @@ impl Replica {
     fn mark_peer_running(&mut self, context: &Context, node: NodeId) {
         if let Some(at) = self.absent_peers.iter().position(|&absent| absent == node) {
             self.absent_peers.swap_remove(at);
-            context
-                .peers
-                .latest_event(node)
-                .into_iter()
-                .for_each(|it| self.forward_peer_event(context, it));
+            if let Some(event) = context.peers.latest_event(node) {
+                self.forward_peer_event(context, event);
+            }
         }
     }
 
@@ -168,11 +166,8 @@ impl Replica {
         match body {
             GroupMsg::Raft { lane, message } if message.from == from => {
                 let at = usize::from(lane);
-                if self
-                    .lanes
-                    .get(at)
-                    .is_none_or(|lane| self.load_level(context, lane).declines(&message.body))
-                {
+                let load = self.lanes.get(at).map(|lane| self.load_level(context, lane));
+                if load.is_none_or(|load| load.declines(&message.body)) {
                     return Ok(());
                 }
                 self.lanes[at].step(context, Input::Message(message));
@@ -345,9 +340,8 @@ impl Replica {
         }
         let messages = std::mem::take(&mut output.messages_after_durable);
         if last_entry.is_some() || !messages.is_empty() {
-            context
-                .journal
-                .when_durable(self.id, AfterWrite::LanePersisted { lane, messages, last_entry });
+            let action = AfterWrite::LanePersisted { lane, messages, last_entry };
+            context.journal.when_durable(self.id, action);
         }
     }
 

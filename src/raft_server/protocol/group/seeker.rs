@@ -116,10 +116,8 @@ impl Discovery {
         }
         match (message, founding) {
             (HostMsg::Discover { .. }, _) => {
-                let answer = HostMsg::Uninitialized(
-                    founding.filter(|_| self.successor_members(context).is_none()).cloned(),
-                );
-                context.outbox.reply(sender, group, &answer);
+                let config = founding.filter(|_| self.successor_members(context).is_none());
+                context.outbox.reply(sender, group, &HostMsg::Uninitialized(config.cloned()));
             }
             (HostMsg::Group { .. }, _) if self.possible_members.insert(sender.address.into()) => {
                 self.next_query_at = context.now;
@@ -142,10 +140,8 @@ impl Discovery {
                     Err(error) if description.has_converged => return Err(Reason::Config(error)),
                     // The sender may lag or be a former member. The group exists, so ask the members that it lists.
                     _ => {
-                        let others = members
-                            .all()
-                            .map(|it| it.1)
-                            .filter(|it| **it != context.config.address);
+                        let addresses = members.all().map(|(_, address)| address);
+                        let others = addresses.filter(|it| **it != context.config.address);
                         self.possible_members
                             .extend(others.cloned().chain([sender.address.into()]));
                     }

@@ -176,10 +176,8 @@ impl Replica {
         // Do not rewrite the entries that Raft keeps: they are already stored, and a torn reset-and-rewrite would lose
         // them.
         lane.output.entries.clear();
-        context.journal.stage(
-            lane.log,
-            if follows { Record::Trim(index) } else { Record::Reset { index, term } },
-        );
+        let record = if follows { Record::Trim(index) } else { Record::Reset { index, term } };
+        context.journal.stage(lane.log, record);
         self.steering.request_recheck();
         true
     }

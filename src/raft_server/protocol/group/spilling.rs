@@ -45,10 +45,8 @@ impl Replica {
         if let Some((run, spill)) = lane.spills.writing.take().zip(spill) {
             let keep_from = run.indexes.end().next();
             lane.spills.stored.push_back((run, spill.into()));
-            lane.step(
-                context,
-                Input::Evicted { keep_from, stored_from: lane.spills.first_index() },
-            );
+            let stored_from = lane.spills.first_index();
+            lane.step(context, Input::Evicted { keep_from, stored_from });
         }
     }
 
@@ -72,12 +70,8 @@ impl Replica {
     /// Starts reading the spilled entries that a lane needs to send.
     pub(super) fn read_spilled(&mut self, context: &mut Context, work: &mut Backlog, at: usize) {
         for request in std::mem::take(&mut self.lanes[at].output.entries_wanted) {
-            match self.lanes[at]
-                .spills
-                .stored
-                .iter()
-                .find(|it| it.0.indexes.contains(&request.from))
-            {
+            let spills = &self.lanes[at].spills.stored;
+            match spills.iter().find(|(run, _)| run.indexes.contains(&request.from)) {
                 Some((_, spill)) => {
                     work.begin_job(context, |_| Job::ReadSpill(at, request, spill.clone()));
                 }

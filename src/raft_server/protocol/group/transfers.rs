@@ -151,11 +151,8 @@ impl Replica {
             && !sending.pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
         sending.is_next_requested |= sequence == sending.chunks_sent;
-        if is_reading
-            || context
-                .outbox
-                .is_in_flight(from, DedupKey::Chunk { transfer_id: transfer, sequence })
-        {
+        let chunk_key = DedupKey::Chunk { transfer_id: transfer, sequence };
+        if is_reading || context.outbox.is_in_flight(from, chunk_key) {
             self.send(context, from, GroupMsg::ChunkPending { transfer_id: transfer });
         } else if sending.chunks_sent.checked_sub(1) == Some(sequence) {
             self.send_last_chunk(context, from);
@@ -235,11 +232,8 @@ impl Replica {
     fn send_last_chunk(&self, context: &mut Context, to: NodeId) {
         let OutgoingSnapshot { transfer_id, chunks_sent, last_chunk, .. } =
             &self.snapshots.outgoing[&to];
-        let chunk = GroupMsg::Chunk {
-            transfer_id: *transfer_id,
-            sequence: chunks_sent - 1,
-            bytes: last_chunk,
-        };
+        let sequence = chunks_sent - 1;
+        let chunk = GroupMsg::Chunk { transfer_id: *transfer_id, sequence, bytes: last_chunk };
         self.send(context, to, chunk);
     }
 
@@ -255,9 +249,8 @@ impl Replica {
         }
         // Back off exponentially, because a leader before 0.1.5 answers each retry with another copy of the chunk.
         let silence = context.now.since(*fetching.silent_since.get_or_insert(context.now));
-        let left = Micros(
-            (IDLE_ELECTION_TIMEOUTS_MAX * context.election_timeout.0).saturating_sub(silence.0),
-        );
+        let silence_max = IDLE_ELECTION_TIMEOUTS_MAX * context.election_timeout.0;
+        let left = Micros(silence_max.saturating_sub(silence.0));
         fetching.retry_at = context.now + silence.max(context.election_timeout).min(left);
         let has_job = fetching.pipe.is_some();
         if left.0 == 0 || is_repeat && !self.can_reach(context, from) {

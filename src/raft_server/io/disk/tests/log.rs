@@ -108,10 +108,8 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
         close_storage(storage).await;
         let storage = open_storage(directory.path()).await;
         for quiet in 1..=1_000 {
-            assert_eq!(
-                read_log(&storage, GroupId(quiet)).await,
-                replay_records([RESET_RECORD, entry(1, 1, 50)])
-            );
+            let found = read_log(&storage, GroupId(quiet)).await;
+            assert_eq!(found, replay_records([RESET_RECORD, entry(1, 1, 50)]));
         }
         close_storage(storage).await;
     });

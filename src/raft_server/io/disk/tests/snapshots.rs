@@ -120,9 +120,8 @@ fn a_damaged_length_does_not_buffer_the_whole_file() {
 #[test]
 fn spilled_entries_are_readable_from_an_unlinked_file() {
     let sizes = [0, 7, 3 << 20, 1, 600 << 10, 600 << 10, 0];
-    let entries = replay_records((5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes)))
-        .unwrap()
-        .entries;
+    let records = (5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes));
+    let entries = replay_records(records).unwrap().entries;
     in_directory(async |directory| {
         let storage = open_storage(directory).await;
         let spill = storage.spill(entries.clone()).await.unwrap().unwrap();
