@@ -3,6 +3,7 @@
 //! A test target of its own, because `dev` picks free ports that the cluster tests count on keeping.
 
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -24,8 +25,7 @@ impl Drop for Dev {
 fn install() -> tempfile::TempDir {
     sunstar_testbed::admit(3);
     let home = sunstar_testbed::machine::directory_on_disk();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_sunstar"), home.path().join("sunstar"))
-        .expect("a link");
+    symlink(env!("CARGO_BIN_EXE_sunstar"), home.path().join("sunstar")).expect("a link");
     home
 }
 

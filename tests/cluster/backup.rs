@@ -7,7 +7,9 @@ use sunstar::client::{Reply, blocking::Client};
 use sunstar_testbed::{Cluster, Process, Shape, wait_until};
 
 use self::bucket::Bucket;
-use crate::support::{ONE, THREE, connect, path_in, sunstar, testbed};
+use crate::support::{
+    ONE, ONE_SMP2, THREE, connect, path_in, start_native, start_redis, sunstar, testbed,
+};
 
 mod bucket;
 mod refusals;
@@ -43,17 +45,15 @@ fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
     let second = source.ctl().done(&["backup", location]);
     assert!(second["written_bytes"].as_u64().expect("a number") < 1_000, "{second}");
 
-    let target = testbed().start(Shape { nodes: 1, smp: 2 });
-    let mut client = connect(&target);
+    let (target, mut client) = start_native(ONE_SMP2, &[]);
     assert_eq!(target.ctl().done(&["restore", location])["cut"], 2);
     assert_eq!(call(&mut client, "EXISTS lock"), Reply::Integer(0));
     assert_refused(&target, &["restore", location], "holds 4 keys");
     assert_refused(&target, &["backup", location], "holds a backup of cluster");
-    let time = first["time"].as_str().expect("text");
-    let late =
-        target.ctl().done(&["restore", location, "--replace", "--at", "2999-01-01T00:00:00Z"]);
+    let restore_at = |at: &str| target.ctl().done(&["restore", location, "--replace", "--at", at]);
+    let late = restore_at("2999-01-01T00:00:00Z");
     assert!(late["warning"].as_str().expect("text").contains("after the last cut"), "{late}");
-    let exact = target.ctl().done(&["restore", location, "--replace", "--at", time]);
+    let exact = restore_at(first["time"].as_str().expect("text"));
     assert!(exact["warning"].is_null(), "{exact}");
     assert_eq!(call(&mut client, "EXISTS later"), Reply::Integer(0));
     assert_eq!(call(&mut client, "EXPIRETIME lock"), Reply::Integer(9_000_000_000));
@@ -69,7 +69,7 @@ fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
 
 #[test]
 fn a_backup_larger_than_the_scratch_space_is_checked_whole_and_restored() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let cluster = testbed().start(ONE_SMP2);
     let (directory, mut client) = (cluster.directory().join("backup"), connect(&cluster));
     let location = directory.to_str().expect("UTF-8");
     for (round, keys) in [(1, 0..100), (2, 50..100), (3, 0..10)] {
@@ -85,10 +85,8 @@ fn a_backup_larger_than_the_scratch_space_is_checked_whole_and_restored() {
     let output = limited.arg(command.get_program()).args(command.get_args()).output().expect("run");
     assert!(output.status.success(), "{output:?}");
     for key in 0..100 {
-        assert!(
-            client.get(&[key]).expect("read").value == Some(vec![1 + key / 50; 50_000]),
-            "{key}"
-        );
+        let value = client.get(&[key]).expect("read").value;
+        assert!(value == Some(vec![1 + key / 50; 50_000]), "{key}");
     }
 
     client.put(b"large", &vec![7; 1 << 20]).expect("written");
@@ -111,9 +109,8 @@ fn gathered_slots_spread_for_a_backup_that_needs_all_nodes() {
         client.put(key.as_bytes(), &vec![7; 100_000]).expect("written");
     }
     source.ctl().done(&["backup", &location]);
-    let (target, doors) = testbed()
-        .start_resp(Shape { nodes: 4, smp: 1 }, &["--resp-forward", "--auto-placement=true"]);
-    let mut redis = sunstar_testbed::resp::Connection::connect(doors[0]);
+    let flags = ["--resp-forward", "--auto-placement=true"];
+    let (target, mut redis) = start_redis(Shape { nodes: 4, smp: 1 }, &flags);
     assert_eq!(redis.ask("CONFIG SET maxmemory 4mb"), "+OK");
     target.ctl().done(&["restore", &location]);
     assert_eq!(redis.ask("DBSIZE"), ":44");

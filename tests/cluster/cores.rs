@@ -6,7 +6,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use crate::resp::start_with;
-use crate::support::{THREE, connect, testbed};
+use crate::support::{ONE_SMP2, THREE, THREE_SMP2, connect, set_each, start_native, testbed};
 
 #[test]
 fn cores_are_changed_node_by_node_under_load() {
@@ -31,31 +31,25 @@ fn cores_are_changed_node_by_node_under_load() {
 
 #[test]
 fn cores_are_changed_of_all_nodes_at_once_after_a_kill() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| progress.await_more("at first", 20));
     cluster.kill_all();
-    for (node, smp) in cluster.nodes().iter_mut().zip([1, 3, 4]) {
-        node.config_mut().set("smp", smp);
-        node.start();
-    }
-    cluster.await_leaders();
+    set_each(&mut cluster, "smp", [1, 3, 4]);
+    cluster.start_all();
     assert_all_found(&targets, &ledgers);
     cluster.assert_replicas_agree();
 }
 
-/// What is covered by snapshots is no more in the log: they have to come along.
+/// Entries that a snapshot covers are no longer in the log, so the snapshot must move too.
 #[test]
 fn snapshots_move_with_their_groups() {
     const KEYS: u32 = 100;
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
-    let mut client = connect(&cluster);
+    let (mut cluster, mut client) = start_native(ONE_SMP2, &[]);
     let value = |number: u32| vec![u8::try_from(number % 251).expect("small"); 60_000];
     let key = |number: u32| format!("key-{number}").into_bytes();
-    let all_have_snapshots = |node: &Node| {
-        let status = node.status().expect("it runs");
-        status.groups().iter().all(|group| group.snapshot_index > 0)
-    };
+    let all_have_snapshots =
+        |node: &Node| node.status().unwrap().groups().iter().all(|it| it.snapshot_index > 0);
     let mut written = 0;
     wait_until("both groups have snapshots", || {
         let submit = |number| {
@@ -83,13 +77,11 @@ fn snapshots_move_with_their_groups() {
 
 #[test]
 fn a_quorum_is_recovered_with_another_number_of_cores() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     cluster.kill_all();
     cluster.node(0).config_mut().set("smp", 1);
-    let (status, said) = cluster.node(0).config().run(
-        "recover-quorum",
-        &["--group=all", "--voters=n1", "--i-understand-that-data-may-be-lost"],
-    );
+    let consent = ["--group=all", "--voters=n1", "--i-understand-that-data-may-be-lost"];
+    let (status, said) = cluster.node(0).config().run("recover-quorum", &consent);
     assert!(status.success(), "{said}");
     // Six that own slots, and the meta group.
     assert_eq!(said.lines().filter(|line| line.starts_with("now ")).count(), 7, "{said}");

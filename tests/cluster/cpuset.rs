@@ -29,10 +29,8 @@ fn assert_confined(smp: usize, sharing: &str) {
         tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("status")).ok());
     // The kernel places the workers of a ring itself.
     let threads: Vec<String> = statuses.filter(|it| !it.starts_with("Name:\tiou-")).collect();
-    assert!(
-        threads.iter().filter(|it| it.starts_with("Name:\tcore-")).count() >= smp,
-        "{threads:?}"
-    );
+    let cores = threads.iter().filter(|it| it.starts_with("Name:\tcore-"));
+    assert!(cores.count() >= smp, "{threads:?}");
     for status in threads {
         assert!(status.contains(&format!("Cpus_allowed_list:\t{cpu}\n")), "{status}");
     }

@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Node, Shape, wait_until};
+use sunstar_testbed::{Node, wait_until};
 
 use crate::resp::start;
-use crate::support::{ONE, testbed};
+use crate::support::{ONE, THREE_SMP2, testbed};
 
 const LIMIT: u64 = 160;
 
@@ -45,7 +45,7 @@ fn a_connection_to_the_admin_port_takes_no_descriptor_but_its_socket() {
 
 #[test]
 fn a_node_that_refuses_clients_still_forwards_and_keeps_descriptors_for_its_files() {
-    let (cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let (cluster, doors) = start(THREE_SMP2, true);
     let node = &cluster.all()[0];
     node.process().limit_descriptors(LIMIT);
     let connect = || {

@@ -22,9 +22,9 @@ const INCREMENTS: usize = 100_000;
 const COUNTERS: usize = 24;
 /// Increments that each client has on their way.
 const IN_FLIGHT: usize = 256;
-/// Increments of what counts as a round.
+/// The number of increments in one round of progress.
 const ROUND: usize = 50;
-/// Of the replies one of so many is lost.
+/// The number of replies per lost reply.
 const LOST: u64 = 20;
 
 /// What one client was told.
@@ -63,9 +63,8 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
             progress.await_more("with slots back and a leader dead", 10);
             cluster.bring_back(victim);
         }
-        wait_until("all increments are answered", || {
-            progress.in_all() >= (INCREMENTS / ROUND) as u64
-        });
+        let rounds = (INCREMENTS / ROUND) as u64;
+        wait_until("all increments are answered", || progress.in_all() >= rounds);
     });
     check(&targets, &told);
     cluster.assert_replicas_agree();
@@ -83,10 +82,8 @@ fn behind_proxies(losses: &Arc<Losses>) -> (Cluster, Vec<Proxy>) {
     let mut cluster = testbed().prepare(THREE);
     let mut proxies = Vec::new();
     cluster.introduce_as(|config| {
-        let proxy = losses.proxy(config.client);
-        let address = proxy.address();
-        proxies.push(proxy);
-        (config.peer, address)
+        proxies.push(losses.proxy(config.client));
+        (config.peer, proxies.last().expect("just added").address())
     });
     cluster.start_all();
     (cluster, proxies)
@@ -98,12 +95,9 @@ fn key(counter: usize) -> String {
 
 /// The slots of counters that are `group`'s just now, as `ctl` reads them.
 fn slots_of_counters(cluster: &Cluster, group: GroupId) -> String {
-    let (mut connection, _) = RawConnection::greet(cluster.all()[0].config().client, group);
-    let map = connection.map();
-    let is_of_group = |slot: &u16| {
-        let mut runs = map.slots.iter().filter(|run| run.group == group);
-        runs.any(|run| (run.first..=run.last).contains(slot))
-    };
+    let map = RawConnection::greet(cluster.all()[0].config().client, group).0.map();
+    let runs = || map.slots.iter().filter(|run| run.group == group);
+    let is_of_group = |slot: &u16| runs().any(|run| (run.first..=run.last).contains(slot));
     let slots = (0..COUNTERS).map(|counter| Slot::of_key(key(counter).as_bytes()).number());
     let slots: BTreeSet<u16> = slots.filter(is_of_group).collect();
     assert!(!slots.is_empty(), "no counter is in {group}");
@@ -127,10 +121,7 @@ fn increment_until_stopped(targets: &[String], client: usize, progress: &Progres
     let mut connection = Client::connect(targets, options(client)).expect("a cluster that serves");
     let mut told = Told { sums: vec![Vec::new(); COUNTERS], ..Told::default() };
     let mut on_their_way = VecDeque::new();
-    for number in 0.. {
-        if progress.is_stopped() {
-            break;
-        }
+    for number in (0..usize::MAX).take_while(|_| !progress.is_stopped()) {
         let counter = (number + 3 * client) % COUNTERS;
         let key = key(counter);
         let command = Command::Increment { key: key.as_bytes(), delta: 1 };
@@ -166,8 +157,7 @@ fn check(targets: &[String], told: &[Told]) {
     let mut connection = Client::connect(targets, options(CLIENTS)).expect("it serves");
     let mut acknowledged = 0;
     for counter in 0..COUNTERS {
-        let mut sums: Vec<i64> =
-            told.iter().flat_map(|told| &told.sums[counter]).copied().collect();
+        let mut sums: Vec<i64> = told.iter().flat_map(|it| &it.sums[counter]).copied().collect();
         sums.sort_unstable();
         let value = connection.get(key(counter).as_bytes()).expect("a read").value;
         let value = String::from_utf8(value.unwrap_or_default()).expect("a number");

@@ -4,12 +4,11 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use sunstar_testbed::Shape;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait::TIMEOUT;
 
 use crate::resp::start_with;
-use crate::support::{ONE, path_in, sunstar, testbed};
+use crate::support::{ONE, ONE_SMP2, path_in, sunstar, testbed};
 
 /// Sends `SYNC`, and reads no further than the length of the file.
 pub(crate) fn begin_sync(door: SocketAddr) -> (BufReader<TcpStream>, usize) {
@@ -49,8 +48,7 @@ fn sync_needs_few_descriptors_and_no_named_file_and_waits_for_no_other_reader() 
 
 #[test]
 fn a_backup_and_an_export_outlast_a_slow_script() {
-    let (cluster, doors) =
-        start_with(Shape { nodes: 1, smp: 2 }, &["--resp-forward", "--groups=2"]);
+    let (cluster, doors) = start_with(ONE_SMP2, &["--resp-forward", "--groups=2"]);
     let mut redis = Connection::connect(doors[0]);
     let script = "for i = 1, ARGV[1] + 0 do local x = i % 7 end return redis.call('INCR', KEYS[1])";
     redis.call(&["EVAL", script, "1", "a", "1"]).unwrap();

@@ -5,21 +5,20 @@ use std::net::SocketAddr;
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Node, Shape, wait_until};
 
-use crate::support::{THREE, await_waiting_for, testbed};
+use crate::support::{THREE, THREE_SMP2, testbed};
 
 const CLIENTS: usize = 6;
 
-/// The groups of which the node is in doubt of everything, and those it has.
-fn blank_groups(node: &Node) -> (usize, usize) {
-    let status = node.status().expect("it runs");
-    let groups = status.groups();
-    let blank = groups.iter().filter(|group| group.doubt.as_deref() == Some("everything"));
-    (blank.count(), groups.len())
+/// Waits until `node` has logged twice that it waits for `other` alone. Each core logs that after a second, and then
+/// every ten seconds: many election timeouts.
+fn await_waiting_for(node: &Node, other: &str) {
+    let (name, line) = (node.config().name(), format!("waiting for {other} at"));
+    wait_until(&format!("{name}: {line}"), || node.log_since_start().matches(&line).count() > 1);
 }
 
 #[test]
 fn it_takes_all_nodes_once_and_then_any_majority() {
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().prepare(THREE_SMP2);
     cluster.node(0).start();
     cluster.node(1).start();
     await_waiting_for(&cluster.all()[0], "n3");
@@ -64,8 +63,9 @@ fn a_wiped_node_and_one_that_never_met_it_make_no_majority() {
     cluster.node(1).start();
     cluster.node(2).start();
     await_waiting_for(&cluster.all()[1], "n1");
-    let (blank, all) = blank_groups(&cluster.all()[1]);
-    assert!(blank == all && all > 0, "{blank} of {all}");
+    let status = cluster.all()[1].status().expect("it runs");
+    let is_blank = status.groups().iter().all(|it| it.doubt.as_deref() == Some("everything"));
+    assert!(is_blank && !status.groups().is_empty(), "{status:?}");
     assert!(!cluster.all()[2].is_ready(), "nobody votes for it");
     cluster.node(0).start();
     assert_all_found(&targets, &ledgers);

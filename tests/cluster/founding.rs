@@ -6,7 +6,7 @@
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Node, Shape, free_address, wait_for, wait_until};
 
-use crate::support::{ONE, client_of, testbed};
+use crate::support::{ONE, client_of, restart_wiped, testbed};
 
 const EXISTING: (&str, &str) = ("initial-cluster-state", "existing");
 
@@ -33,15 +33,12 @@ fn await_replicas(cluster: &Cluster) {
 }
 
 fn assert_has_the_key(node: &Node) {
-    let found = client_of(node).get(b"balance").expect("a read").value;
-    assert_eq!(found.as_deref(), Some(&b"100"[..]));
+    assert_eq!(client_of(node).get(b"balance").expect("a read").value, Some(b"100".to_vec()));
 }
 
 fn identity(node: &Node) -> String {
-    let status = wait_for("the node runs", || {
-        node.status()?;
-        serde_json::from_str::<serde_json::Value>(&node.get("/status").1).ok()
-    });
+    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
+    let status = wait_for("it runs", || node.status().and_then(|_| parse(&node.get("/status").1)));
     status["cluster"].as_str().expect("a text").to_owned()
 }
 
@@ -58,9 +55,8 @@ fn a_wiped_founder_returns_to_the_nodes_that_joined_it() {
     // With the flag, the identity is the one that older releases gave their clusters.
     for flags in [&[][..], &["--cluster-version-max=5"]] {
         let mut cluster = grown(1, 3, flags);
-        cluster.node(0).wipe();
         cluster.node(0).config_mut().listen_at_first_start();
-        cluster.node(0).start();
+        restart_wiped(cluster.node(0));
         assert_eq!(identity(&cluster.all()[0]), identity(&cluster.all()[1]));
         assert!(!cluster.all()[0].is_ready() && cluster.ctl().json(&["health"]).0 != 0);
         assert_has_the_key(&cluster.all()[1]);
@@ -79,8 +75,7 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
     let mut cluster = grown(1, 3, &[]);
     let first = identity(&cluster.all()[0]);
     cluster.all()[1..].iter().for_each(Node::pause);
-    cluster.node(0).wipe();
-    cluster.node(0).start();
+    restart_wiped(cluster.node(0));
     cluster.node(0).await_ready();
     assert_ne!(identity(&cluster.all()[0]), first);
     cluster.all()[1..].iter().for_each(Node::resume);
@@ -91,9 +86,8 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
         assert!(log.contains("serves nothing") && log.contains(&first), "{log}");
         cluster.node(0).start();
     }
-    cluster.node(0).wipe();
     cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
-    cluster.node(0).start();
+    restart_wiped(cluster.node(0));
     replace_first(&cluster);
 }
 
@@ -101,8 +95,7 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
 fn so_does_one_with_the_same_derived_identity() {
     let mut cluster = grown(1, 2, &["--cluster-version-max=5"]);
     cluster.kill_all();
-    cluster.node(0).wipe();
-    cluster.node(0).start();
+    restart_wiped(cluster.node(0));
     cluster.node(0).await_ready();
     cluster.node(1).start();
     assert_eq!(cluster.node(0).await_exit().code(), Some(1));
@@ -128,8 +121,7 @@ fn a_wiped_founder_that_starts_before_its_peers_starts_over() {
     let mut cluster = grown(3, 3, &[]);
     let first = identity(&cluster.all()[0]);
     cluster.kill_all();
-    cluster.node(0).wipe();
-    cluster.node(0).start();
+    restart_wiped(cluster.node(0));
     assert_ne!(identity(&cluster.all()[0]), first);
     cluster.nodes()[1..].iter_mut().for_each(Node::start);
     cluster.all()[0].await_log("the cluster knows n1 by another data directory");
@@ -172,10 +164,8 @@ fn ctl_tells_clusters_with_the_same_settings_apart() {
     let ctl = Ctl::new(&one.all()[0].config().program, admins);
     for command in ["health", "status"] {
         let said = ctl.command(&[command]).output().expect("it runs");
-        assert!(
-            said.status.code() == Some(1) && format!("{said:?}").contains("different clusters"),
-            "{said:?}"
-        );
+        assert_eq!(said.status.code(), Some(1), "{said:?}");
+        assert!(format!("{said:?}").contains("different clusters"), "{said:?}");
     }
 }
 
@@ -202,11 +192,10 @@ fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
     (2..=3).for_each(|id| cluster.join(id, 1));
     await_replicas(&cluster);
     assert_eq!(Connection::connect(door).ask("ACL SETUSER default -@read"), "+OK");
-    cluster.node(0).wipe();
     cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
     // A plain listener would send its client away, whatever it made of the users.
     cluster.node(0).config_mut().set("resp-forward", false);
-    cluster.node(0).start();
+    restart_wiped(cluster.node(0));
     identity(&cluster.all()[0]);
     let reply = Connection::connect(door).ask("GET balance");
     assert!(reply.starts_with("-CLUSTERDOWN") && reply.contains("users"), "{reply}");
@@ -231,11 +220,9 @@ fn a_node_that_has_moved_joins_no_other_cluster_than_its_own() {
 
 #[test]
 fn retired_founders_that_boot_again_serve_nothing_and_delay_no_gateway() {
-    let mut cluster = testbed().prepare(Shape { nodes: 4, smp: 1 });
-    let door = cluster.serve_resp()[3];
-    cluster.pass(&["--groups=1", "--resp-forward"]);
-    cluster.start_all();
-    assert_eq!(Connection::connect(door).ask("SET balance 100"), "+OK");
+    let flags = ["--groups=1", "--resp-forward"];
+    let (mut cluster, doors) = testbed().start_resp(Shape { nodes: 4, smp: 1 }, &flags);
+    assert_eq!(Connection::connect(doors[3]).ask("SET balance 100"), "+OK");
     (5..=6).for_each(|id| cluster.join(id, 1));
     for name in ["n1", "n2", "n3"] {
         cluster.all()[3].ctl().done(&["decommission", name]);
@@ -248,5 +235,5 @@ fn retired_founders_that_boot_again_serve_nothing_and_delay_no_gateway() {
     for node in &cluster.all()[..3] {
         node.await_log("was removed from cluster");
     }
-    assert_eq!(Connection::connect(door).ask("SET balance 101 XX"), "+OK");
+    assert_eq!(Connection::connect(doors[3]).ask("SET balance 101 XX"), "+OK");
 }

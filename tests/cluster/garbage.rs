@@ -8,9 +8,9 @@ use sunstar::base::{ClusterId, CoreId, GroupId, Incarnation, NodeId};
 use sunstar::wire::client::encode_open_session;
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION};
 use sunstar::wire::handshake::{ClientHello, PeerHello, PeerPurpose};
-use sunstar_testbed::{Cluster, Node, Shape, wait_until};
+use sunstar_testbed::{Cluster, Node, wait_until};
 
-use crate::support::{ONE, RawConnection, assert_serves, testbed};
+use crate::support::{ONE, ONE_SMP2, RawConnection, assert_serves, encoded, testbed};
 
 /// What one connection sends.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ struct Attack {
 
 #[test]
 fn the_client_port_takes_no_harm() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let mut cluster = testbed().start(ONE_SMP2);
     let address = cluster.node(0).config().client;
     let mut attacks = on_any_port(&client_hello(PROTOCOL_VERSION, ClusterId(0)));
     attacks.extend([
@@ -49,7 +49,7 @@ fn who_says_nothing_is_not_waited_for() {
 
 #[test]
 fn the_peer_port_takes_no_harm() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let mut cluster = testbed().start(ONE_SMP2);
     let address = cluster.node(0).config().peer;
     let stranger = PeerHello {
         protocol: PROTOCOL_VERSION,
@@ -64,13 +64,11 @@ fn the_peer_port_takes_no_harm() {
         epoch: 0,
         address: None,
     };
+    let detector = PeerHello { purpose: PeerPurpose::FailureDetector, ..stranger.clone() };
     let mut attacks = on_any_port(&peer_hello(&stranger));
     attacks.extend([
         attack("a node of another cluster", peer_hello(&stranger)),
-        attack(
-            "a detector of another cluster",
-            peer_hello(&PeerHello { purpose: PeerPurpose::FailureDetector, ..stranger.clone() }),
-        ),
+        attack("a detector of another cluster", peer_hello(&detector)),
         attack("another protocol version", peer_hello(&PeerHello { protocol: 9, ..stranger })),
         attack("a client at the wrong door", client_hello(PROTOCOL_VERSION, ClusterId(0))),
     ]);
@@ -122,11 +120,13 @@ fn on_any_port(greeting: &[u8]) -> Vec<Attack> {
 /// Makes all attacks, several times over, and demands that nothing comes of them.
 fn withstand(cluster: &mut Cluster, address: SocketAddr, attacks: &[Attack]) {
     assert_serves(cluster);
-    strike(address, attacks);
+    for attack in attacks {
+        strike(address, attack);
+    }
     let resident_before = cluster.node(0).process().resident_bytes();
     for _ in 0..5 {
-        for (name, source) in strike(address, attacks) {
-            await_reason(cluster.node(0), name, source);
+        for attack in attacks {
+            await_reason(cluster.node(0), attack.name, strike(address, attack));
         }
     }
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(resident_before);
@@ -135,29 +135,22 @@ fn withstand(cluster: &mut Cluster, address: SocketAddr, attacks: &[Attack]) {
     assert_serves(cluster);
 }
 
-/// Makes each attack once, waiting until its connection is closed; returns where each came from.
-fn strike(address: SocketAddr, attacks: &[Attack]) -> Vec<(&'static str, SocketAddr)> {
-    attacks
-        .iter()
-        .map(|attack| {
-            let mut connection = RawConnection::open(address);
-            // The server may close while we still send: that is its right.
-            let _ = connection.send(&attack.greeting);
-            let _ = connection.send(&attack.bytes);
-            if attack.finishes {
-                connection.finish_sending();
-            }
-            connection.assert_closed();
-            (attack.name, connection.local_address())
-        })
-        .collect()
+/// Sends the bad input, waits until the server closes the connection, and returns its source address.
+fn strike(address: SocketAddr, attack: &Attack) -> SocketAddr {
+    let mut connection = RawConnection::open(address);
+    // The server may close while we still send: that is its right.
+    let _ = connection.send(&attack.greeting);
+    let _ = connection.send(&attack.bytes);
+    if attack.finishes {
+        connection.finish_sending();
+    }
+    connection.assert_closed();
+    connection.local_address()
 }
 
 fn await_reason(node: &Node, name: &str, source: SocketAddr) {
-    let source = source.to_string();
-    wait_until(&format!("the log says why {source} ({name}) was closed"), || {
-        node.log().contains(&source)
-    });
+    let what = format!("the log says why {source} ({name}) was closed");
+    wait_until(&what, || node.log().contains(&source.to_string()));
 }
 
 fn attack(name: &'static str, bytes: Vec<u8>) -> Attack {
@@ -170,21 +163,15 @@ fn half(name: &'static str, bytes: Vec<u8>) -> Attack {
 }
 
 fn client_hello(protocol: u32, cluster: ClusterId) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    ClientHello { protocol, cluster, group: GroupId(1) }.encode(&mut bytes);
-    bytes
+    encoded(|out| ClientHello { protocol, cluster, group: GroupId(1) }.encode(out))
 }
 
 fn peer_hello(hello: &PeerHello) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    hello.encode(&mut bytes);
-    bytes
+    encoded(|out| hello.encode(out))
 }
 
 fn open_session() -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode_open_session(1, GroupId(1), &mut bytes);
-    bytes
+    encoded(|out| encode_open_session(1, GroupId(1), out))
 }
 
 fn random(length: usize) -> Vec<u8> {
@@ -196,9 +183,7 @@ fn random(length: usize) -> Vec<u8> {
 fn whole_frame(kind: FrameKind, body: &[u8]) -> Vec<u8> {
     assert!(body.len().is_multiple_of(8), "no padding");
     let length = u32::try_from(body.len()).expect("small");
-    let mut bytes = sealed(kind, length, crc32c(body));
-    bytes.extend_from_slice(body);
-    bytes
+    [&sealed(kind, length, crc32c(body))[..], body].concat()
 }
 
 /// A header as it should be, of a body that does not come.

@@ -7,12 +7,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
 use crate::resp::fill;
-use crate::support::{ONE, STEADY, testbed};
-
-fn start(shape: Shape, arguments: &[&str]) -> (Cluster, Connection) {
-    let (cluster, doors) = testbed().start_resp(shape, arguments);
-    (cluster, Connection::connect(doors[0]))
-}
+use crate::support::{ONE, ONE_SMP2, STEADY, start_redis};
 
 fn status(cluster: &Cluster) -> Value {
     cluster.all()[0].json("/status")
@@ -26,26 +21,16 @@ fn count_until(cluster: &Cluster, redis: &mut Connection, layout: &str) -> Value
         let rests =
             status(cluster)["keys"]["layout"] == layout && cluster.ctl().json(&["health"]).0 == 0;
         count += 1;
-        for reply in redis.ask_all(&lines).expect("replies") {
-            assert_eq!(reply, format!(":{count}"));
-        }
+        assert_eq!(redis.ask_all(&lines).expect("replies"), vec![format!(":{count}"); lines.len()]);
         rests
     });
     status(cluster)["keys"]["groups"].take()
 }
 
-fn join(cluster: &mut Cluster, id: u64, memory: &str) {
-    let node = cluster.add(cluster.config_to_join(id));
-    node.config_mut().set("memory", memory);
-    node.start();
-    node.await_ready();
-    cluster.ctl().await_health();
-}
-
 #[test]
 fn a_new_cluster_is_gathered_when_it_is_ready_and_spreads_when_a_node_is_half_full() {
     let (cluster, mut redis) =
-        start(Shape { nodes: 4, smp: 1 }, &["--resp-forward", "--memory=64MiB", STEADY]);
+        start_redis(Shape { nodes: 4, smp: 1 }, &["--resp-forward", "--memory=64MiB", STEADY]);
     assert_eq!(status(&cluster)["cores"][0]["groups"][1]["slots"], 16_384);
     wait_until("all nodes report their load", || status(&cluster)["keys"]["forecast"].is_object());
     fill(&mut redis, "key:", 0..100);
@@ -67,14 +52,13 @@ fn a_new_cluster_is_gathered_when_it_is_ready_and_spreads_when_a_node_is_half_fu
 
 #[test]
 fn one_node_grows_to_five_with_a_small_one_and_shrinks_to_three_under_scripts() {
-    let (mut cluster, mut redis) = start(ONE, &["--resp-forward", "--memory=128MiB", STEADY]);
+    let (mut cluster, mut redis) = start_redis(ONE, &["--resp-forward", "--memory=128MiB", STEADY]);
     fill(&mut redis, "key:", 0..400);
     std::thread::scope(|scope| {
         let (_stop, stopped) = std::sync::mpsc::channel::<()>();
         scope.spawn(move || {
-            for count in
-                (1..u64::MAX).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty))
-            {
+            let is_running = || stopped.try_recv() == Err(TryRecvError::Empty);
+            for count in (1..u64::MAX).take_while(|_| is_running()) {
                 let reply = redis.ask("EVAL return(redis.call('INCR',KEYS[1])) 1 count");
                 assert_eq!(reply, format!(":{count}"), "no write is refused, lost or repeated");
             }
@@ -86,7 +70,11 @@ fn one_node_grows_to_five_with_a_small_one_and_shrinks_to_three_under_scripts() 
 /// Of one node that holds 40 MB of its 128 MiB.
 fn grow_and_shrink(cluster: &mut Cluster) {
     for (id, memory) in [(2, "128MiB"), (3, "128MiB"), (4, "32MiB"), (5, "128MiB")] {
-        join(cluster, id, memory);
+        let node = cluster.add(cluster.config_to_join(id));
+        node.config_mut().set("memory", memory);
+        node.start();
+        node.await_ready();
+        cluster.ctl().await_health();
     }
     let members = || cluster.ctl().done(&["groups"])["groups"][0]["members"].take();
     assert_eq!((members(), &status(cluster)["keys"]["groups"]), (json!([1, 2, 3]), &json!([1])));
@@ -95,10 +83,8 @@ fn grow_and_shrink(cluster: &mut Cluster) {
     for words in [&["decommission", "n3"][..], &["group", "add", "g1", "n4"]] {
         let (code, refusal) = cluster.ctl().json(words);
         let [message, remedy] = ["message", "remedy"].map(|field| refusal[field].to_string());
-        assert!(
-            code == 1 && message.contains("of its 32.0 MiB") && remedy.contains("--force"),
-            "{refusal}"
-        );
+        assert!(code == 1 && message.contains("of its 32.0 MiB"), "{refusal}");
+        assert!(remedy.contains("--force"), "{refusal}");
     }
     cluster.ctl().done(&["decommission", "n4"]);
     cluster.ctl().done(&["decommission", "n2", "--force"]);
@@ -106,7 +92,7 @@ fn grow_and_shrink(cluster: &mut Cluster) {
 
 #[test]
 fn an_operator_gathers_and_spreads_under_load() {
-    let (cluster, mut redis) = start(Shape { nodes: 1, smp: 2 }, &["--resp-forward", "--groups=2"]);
+    let (cluster, mut redis) = start_redis(ONE_SMP2, &["--resp-forward", "--groups=2"]);
     assert_eq!(count_until(&cluster, &mut redis, "manual"), json!([1, 2]));
     cluster.ctl().done(&["gather"]);
     assert_eq!(count_until(&cluster, &mut redis, "pinned"), json!([1]));
@@ -117,14 +103,13 @@ fn an_operator_gathers_and_spreads_under_load() {
 #[test]
 fn a_cluster_that_was_founded_otherwise_stays_as_it_is() {
     for at_first in ["--resp-forward=false", "--auto-placement=false", "--cluster-version-max=4"] {
-        let (mut cluster, _) = start(Shape { nodes: 1, smp: 2 }, &["--resp-forward", at_first]);
+        let (mut cluster, _) = start_redis(ONE_SMP2, &["--resp-forward", at_first]);
         cluster.kill_all();
         cluster.set("resp-forward", true);
         cluster.node(0).config_mut().unset("auto-placement").unset("cluster-version-max");
         cluster.start_all();
-        wait_until("the version allows it", || {
-            status(&cluster)["cores"][0]["groups"][0]["version"].as_u64() >= Some(5)
-        });
+        let version = || status(&cluster)["cores"][0]["groups"][0]["version"].as_u64();
+        wait_until("the version allows it", || version() >= Some(5));
         assert_eq!(cluster.ctl().done(&["groups"])["epoch"], 1, "{at_first}");
     }
 }

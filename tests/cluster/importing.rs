@@ -15,7 +15,7 @@ use sunstar::rdb::{Collection, Type, Writer};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Process, wait_until};
 
-use crate::support::{ONE, connect, testbed};
+use crate::support::{ONE, connect, start_native, start_redis, testbed};
 
 const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
 
@@ -23,8 +23,7 @@ const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', functi
 
 /// One node that looks like a single Redis, and a connection to it.
 fn start_for_redis() -> (Cluster, Connection) {
-    let (cluster, doors) = testbed().start_resp(ONE, &["--resp-forward"]);
-    (cluster, Connection::connect(doors[0]))
+    start_redis(ONE, &["--resp-forward"])
 }
 
 /// Commands as an append-only file has them. Their words are separated by `|`.
@@ -83,8 +82,7 @@ fn export(cluster: &Cluster, flags: &[&str]) -> Vec<u8> {
 
 #[test]
 fn only_sound_files_are_imported_and_an_export_comes_back() {
-    let cluster = testbed().start(ONE);
-    let mut client = connect(&cluster);
+    let (cluster, mut client) = start_native(ONE, &[]);
     client.put(b"earlier", b"1").unwrap();
     // Two more keys, in a database that Sunstar lacks, and no checksum.
     let beyond = b"\xfe\x10\0\x01a\x01v\0\x01b\x01v\xff\0\0\0\0\0\0\0\0";
@@ -124,10 +122,9 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
     assert!(matches!(expiry.value, Reply::Integer(date) if date.abs_diff(4_102_444_800) < 60));
     let hash = b"hash:large-expiring";
     let dates = client.query(hash, &[b"HEXPIRETIME", hash, b"FIELDS", b"2", b"a", b"b"]).unwrap();
-    assert!(matches!(&dates.value, Reply::Array(dates) if matches!(
-        dates[..],
-        [Reply::Integer(date), Reply::Integer(-1)] if date.abs_diff(4_102_444_800) < 60
-    )));
+    let Reply::Array(dates) = dates.value else { panic!("not an array") };
+    let [Reply::Integer(date), Reply::Integer(-1)] = dates[..] else { panic!("{dates:?}") };
+    assert!(date.abs_diff(4_102_444_800) < 60);
 }
 
 #[test]
@@ -215,7 +212,6 @@ fn long_keys_and_values_are_imported_and_exported_if_the_cluster_version_has_the
     for (key, value) in [(&b"string"[..], &value[..]), (b"", b"1"), (&key, b"1")] {
         assert!(client.get(key).unwrap().value.unwrap() == value, "key of {} bytes", key.len());
     }
-    assert!(
-        client.query(b"list", &[b"LINDEX", b"list", b"0"]).unwrap().value == Reply::Bulk(value)
-    );
+    let element = client.query(b"list", &[b"LINDEX", b"list", b"0"]).unwrap().value;
+    assert!(element == Reply::Bulk(value));
 }

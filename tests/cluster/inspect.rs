@@ -42,6 +42,5 @@ fn what_a_node_leaves_is_sound_until_it_is_damaged() {
     fs::write(&path, bytes).expect("writes");
     let (code, report) = inspect("log", &directory);
     assert_eq!((code, &report["sound"]), (Some(1), &false.into()), "{report}");
-    let (code, _) = inspect("log", &directory.join("nowhere"));
-    assert_eq!(code, Some(2));
+    assert_eq!(inspect("log", &directory.join("nowhere")).0, Some(2));
 }

@@ -12,7 +12,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, free_address, wait_until};
 
 use crate::resp;
-use crate::support::{ONE, connect, testbed};
+use crate::support::{ONE, start_native, testbed};
 
 /// A command that is patient enough for a busy machine. The words of `line` are separated by single blanks.
 fn typed(target: impl ToString + Copy, line: &[u8]) -> Command {
@@ -38,11 +38,8 @@ fn done(command: &mut Command) -> Vec<u8> {
 #[track_caller]
 fn assert_fails(command: &mut Command, code: i32, cause: &str) {
     let output = command.output().expect("the program runs");
-    let says_why = String::from_utf8_lossy(&output.stderr).contains(cause);
-    assert!(
-        output.status.code() == Some(code) && output.stdout.is_empty() && says_why,
-        "{output:?}"
-    );
+    assert!(output.status.code() == Some(code) && output.stdout.is_empty(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
 }
 
 #[test]
@@ -73,8 +70,7 @@ fn a_key_is_written_read_and_deleted() {
 
 #[test]
 fn keys_and_values_are_any_bytes() {
-    let cluster = testbed().start(ONE);
-    let mut client = connect(&cluster);
+    let (cluster, mut client) = start_native(ONE, &[]);
     for (line, key, value) in [
         (&b"put \xff\xfe \x80"[..], &b"\xff\xfe"[..], &b"\x80"[..]),
         (b"put -- --help -", b"--help", b"-"),
@@ -83,12 +79,8 @@ fn keys_and_values_are_any_bytes() {
         (b"put input", b"input", b""),
     ] {
         done(&mut at(&cluster, line));
-        assert_eq!(
-            client.get(key).unwrap().value.as_deref(),
-            Some(value),
-            "{}",
-            line.escape_ascii()
-        );
+        let found = client.get(key).unwrap().value;
+        assert_eq!(found.as_deref(), Some(value), "{}", line.escape_ascii());
     }
     assert_eq!(done(&mut at(&cluster, b"get input")), b"");
 
@@ -125,22 +117,17 @@ fn what_no_node_would_take_is_refused_without_one() {
 fn a_wrong_port_a_wrong_type_and_a_wrong_password_are_named() {
     let (cluster, doors) = resp::start(ONE, true);
     let config = cluster.all()[0].config();
-    for (address, kind) in
-        [(config.admin, "an admin"), (doors[0], "a Redis port"), (config.peer, "a peer port")]
-    {
-        assert_fails(&mut typed(address, b"get k"), 3, kind);
-    }
+    assert_fails(&mut typed(config.admin, b"get k"), 3, "an admin");
+    assert_fails(&mut typed(doors[0], b"get k"), 3, "a Redis port");
+    assert_fails(&mut typed(config.peer, b"get k"), 3, "a peer port");
     let mut redis = Connection::connect(doors[0]);
     assert_eq!(redis.ask("LPUSH list a"), ":1");
     assert_fails(&mut at(&cluster, b"append list b"), 1, "another type");
 
     wait_until("the user is stored", || redis.ask("ACL SETUSER ann on >secret ~* +@all") == "+OK");
-    assert_fails(
-        at(&cluster, b"put k v --user ann").env("SUNSTAR_PASSWORD", "wrong"),
-        1,
-        "--password-file",
-    );
-    done(at(&cluster, b"put k v --user ann").env("SUNSTAR_PASSWORD", "secret"));
+    let mut put = at(&cluster, b"put k v --user ann");
+    assert_fails(put.env("SUNSTAR_PASSWORD", "wrong"), 1, "--password-file");
+    done(put.env("SUNSTAR_PASSWORD", "secret"));
 }
 
 #[test]
@@ -152,8 +139,6 @@ fn targets_that_hang_do_not_use_up_the_time_of_one_that_answers() {
     let targets: Vec<_> =
         addresses.chain([cluster.all()[0].config().client]).map(|it| it.to_string()).collect();
     let mut command = testbed().command();
-    assert_eq!(
-        done(command.args(["get", "k", "--target", &targets.join(","), "--timeout", "30s"])),
-        b"v"
-    );
+    command.args(["get", "k", "--target", &targets.join(","), "--timeout", "30s"]);
+    assert_eq!(done(&mut command), b"v");
 }

@@ -8,9 +8,9 @@ use sunstar::client::blocking::Client;
 use sunstar::wire::client::Outcome;
 use sunstar_test_appends::assert_appends_survive;
 use sunstar_testbed::status::GroupStatus;
-use sunstar_testbed::{Cluster, Node, Shape, wait_for};
+use sunstar_testbed::{Cluster, Node, wait_for};
 
-use crate::support::{RawConnection, THREE, connect, key_of, testbed};
+use crate::support::{RawConnection, THREE, THREE_SMP2, connect, key_of, testbed};
 
 const CLIENTS: usize = 12;
 
@@ -34,8 +34,7 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
     let mut cluster = testbed().start_with(THREE, &["--election-timeout-ms=600000"]);
     let (victim, group) = a_leader(&cluster);
     let survivor = cluster.node((victim + 1) % 3).config().client;
-    let (mut connection, _) = RawConnection::greet(survivor, group);
-    let key = key_of(&connection.map(), group);
+    let key = key_of(&RawConnection::greet(survivor, group).0.map(), group);
     let mut client = connect(&cluster);
     client.put(&key, b"before").expect("a write");
     cluster.node(victim).kill();
@@ -44,7 +43,7 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
 
 #[test]
 fn each_node_is_killed_in_turn() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         for victim in 0..3 {
             progress.await_more("before a kill", 10);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use sunstar::base::GroupId;
-use sunstar_testbed::{Cluster, Node, Shape, wait_until};
+use sunstar_testbed::{Cluster, Node, wait_until};
 
-use crate::support::{connect, testbed};
+use crate::support::{THREE_SMP2, connect, restart_wiped, testbed};
 
 pub(crate) fn await_merging(cluster: &Cluster, group: GroupId, lanes: usize) {
     wait_until("every node merges the lanes, and each has another leader", || {
@@ -30,7 +30,7 @@ fn assert_refuses(node: &mut Node, lanes: u16, cause: &str) {
 
 #[test]
 fn the_founders_lanes_hold_for_all_nodes_and_all_starts() {
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().prepare(THREE_SMP2);
     cluster.set("groups", 1);
     cluster.node(0).config_mut().set("lanes", 3);
     cluster.node(0).start();
@@ -48,15 +48,14 @@ fn the_founders_lanes_hold_for_all_nodes_and_all_starts() {
 
     // A founder that has lost its disk and its flag still knows its cluster.
     let founder = cluster.node(0);
-    founder.wipe();
     founder.config_mut().set("initial-cluster-state", "existing");
-    founder.start();
+    restart_wiped(founder);
     founder.await_log("by another data directory");
 }
 
 #[test]
 fn a_lane_is_preferred_where_it_was_moved() {
-    let cluster = testbed().start_with(Shape { nodes: 3, smp: 2 }, &["--groups=1", "--lanes=2"]);
+    let cluster = testbed().start_with(THREE_SMP2, &["--groups=1", "--lanes=2"]);
     let ctl = cluster.ctl();
     ctl.await_health();
     let preferred = || ctl.done(&["groups"])["groups"][0]["other_leaders"][0].clone();

@@ -2,24 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_testbed::{Cluster, Shape, wait_until};
+use sunstar_testbed::{Cluster, wait_until};
 
-use crate::support::testbed;
+use crate::support::{THREE_SMP2, set_each, testbed};
 
 #[test]
 fn the_groups_of_a_node_that_crashes_are_led_by_the_other_one_in_its_zone() {
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().prepare(THREE_SMP2);
     cluster.pass(&["--leader-zone=a", "--groups=16"]);
-    for (position, zone) in ["a", "b", "a"].into_iter().enumerate() {
-        cluster.node(position).config_mut().set("zone", zone);
-    }
+    set_each(&mut cluster, "zone", ["a", "b", "a"]);
     cluster.start_all();
     let await_leaders = |cluster: &Cluster, nodes: &[u64]| {
-        wait_until("all groups are led in the zone", || {
-            cluster
-                .leaders()
-                .is_some_and(|it| it.values().collect::<BTreeSet<_>>().into_iter().eq(nodes))
-        });
+        let leaders = || cluster.leaders().map(|it| it.into_values().collect::<BTreeSet<_>>());
+        wait_until("the zone has all leaders", || leaders().is_some_and(|it| it.iter().eq(nodes)));
     };
     await_leaders(&cluster, &[1, 3]);
     cluster.remove(0).kill();

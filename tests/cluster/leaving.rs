@@ -10,7 +10,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait_until;
 
 use crate::resp::start;
-use crate::support::{ONE, RawConnection, THREE, key_of, testbed};
+use crate::support::{ONE, RawConnection, THREE, encoded, key_of, testbed};
 
 fn send(door: SocketAddr, commands: &str) -> TcpStream {
     let mut stream = TcpStream::connect(door).expect("the node listens");
@@ -39,9 +39,8 @@ fn all_that_a_client_has_sent_is_executed() {
     redis.ask(&format!("SET big {}", "v".repeat(500_000)));
     let replies =
         pipe(doors[0], &format!("{}BLPOP rows 0\r\nLLEN rows\r\n", "GET big\r\n".repeat(40)));
-    assert!(
-        replies.len() > 20_000_000 && replies.ends_with("*2\r\n$4\r\nrows\r\n$1\r\nx\r\n:7999\r\n")
-    );
+    assert!(replies.len() > 20_000_000);
+    assert!(replies.ends_with("*2\r\n$4\r\nrows\r\n$1\r\nx\r\n:7999\r\n"));
     drop(send(doors[0], &"RPUSH unread x\r\n".repeat(1_000)));
     wait_until("a client that reads nothing is obeyed", || redis.ask("LLEN unread") == ":1000");
     await_clients(&mut redis, "connected_clients:1");
@@ -68,9 +67,7 @@ fn close_notify_ends_only_the_input() {
             tunnel.encrypt("INCR n\r\n".repeat(2_000).as_bytes()).unwrap();
             tunnel.end();
         }
-        let mut records = Vec::new();
-        tunnel.flush(&mut records);
-        stream.write_all(&records).unwrap();
+        stream.write_all(&encoded(|records| tunnel.flush(records))).unwrap();
         let count = stream.read(&mut buffer).unwrap();
         assert!(count > 0, "closed without a notice");
         tunnel.decrypt(&buffer[..count], |plain| replies.extend_from_slice(plain)).unwrap();

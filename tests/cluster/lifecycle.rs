@@ -3,18 +3,17 @@
 use std::net::TcpListener;
 
 use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
-use sunstar_testbed::{Cluster, Node, NodeConfig, Shape, free_address, wait_until};
+use sunstar_testbed::{Cluster, Node, NodeConfig, free_address, wait_until};
 
-use crate::support::{ONE, STEADY, THREE, assert_serves, testbed};
+use crate::support::{ONE, STEADY, THREE, THREE_SMP2, assert_serves, testbed};
 
 #[test]
 fn nodes_that_are_asked_to_stop_do_and_find_everything_again() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| progress.await_more("at first", 20));
     for node in cluster.nodes() {
-        let status = node.terminate();
-        assert!(status.success(), "node {}: {status}", node.config().id);
+        assert_eq!(node.terminate().code(), Some(0), "node {}", node.config().id);
     }
     cluster.start_all();
     assert_all_found(&targets, &ledgers);
@@ -27,8 +26,7 @@ fn a_node_that_is_asked_to_stop_under_load_does() {
     assert_appends_survive(&mut cluster, 8, |cluster, progress| {
         progress.await_more("at first", 20);
         let leader = cluster.busiest_leader();
-        let status = cluster.node(leader).terminate();
-        assert!(status.success(), "{status}");
+        assert_eq!(cluster.node(leader).terminate().code(), Some(0));
         progress.await_more("with one node less", 20);
         cluster.bring_back(leader);
     });
@@ -38,7 +36,7 @@ fn a_node_that_is_asked_to_stop_under_load_does() {
 #[test]
 fn a_node_that_is_asked_to_stop_hands_its_groups_over_first() {
     // A node gives up handing over after two election timeouts.
-    let mut cluster = testbed().start_with(Shape { nodes: 3, smp: 2 }, &[STEADY]);
+    let mut cluster = testbed().start_with(THREE_SMP2, &[STEADY]);
     assert_appends_survive(&mut cluster, 8, |cluster, progress| {
         for leaving in 0..3 {
             progress.await_more("before a stop", 20);
@@ -63,12 +61,11 @@ fn a_node_that_is_asked_to_stop_hands_its_groups_over_first() {
 /// Whoever is back first leads everything, and hands over to those who ought to lead when they are back.
 #[test]
 fn leaders_are_spread_over_nodes_and_cores_again_after_all_nodes_were_down() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     await_spread(&cluster);
     cluster.kill_all();
-    for position in [2, 1] {
-        cluster.node(position).start();
-    }
+    cluster.node(2).start();
+    cluster.node(1).start();
     wait_until("two nodes lead all groups", || {
         let leads = |node: &Node| node.status().map_or(0, |status| status.led().len());
         cluster.all().iter().map(leads).sum::<usize>() == 6
@@ -80,10 +77,8 @@ fn leaders_are_spread_over_nodes_and_cores_again_after_all_nodes_were_down() {
 /// Waits until each core of each node leads one of the six groups.
 fn await_spread(cluster: &Cluster) {
     wait_until("each core leads one group", || {
-        cluster.all().iter().all(|node| {
-            let Some(status) = node.status() else { return false };
-            status.cores.iter().all(|core| core.led().len() == 1)
-        })
+        let mut statuses = cluster.all().iter().map(Node::status);
+        statuses.all(|it| it.is_some_and(|it| it.cores.iter().all(|core| core.led().len() == 1)))
     });
 }
 

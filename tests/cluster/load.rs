@@ -15,19 +15,16 @@ fn bench(line: &str) -> Output {
 fn reports(line: &str) -> Vec<Value> {
     let output = bench(&format!("{line} --output json"));
     assert!(output.status.success(), "{line}: {output:?}");
-    serde_json::Deserializer::from_slice(&output.stdout)
-        .into_iter()
-        .map(|it| it.expect("JSON"))
-        .collect()
+    let values = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    values.map(|it| it.expect("JSON")).collect()
 }
 
 #[test]
 fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
     let (cluster, doors) = start(ONE, true);
     let mut redis = Connection::connect(doors[0]);
-    for (protocol, target) in
-        [("native", cluster.targets()[0].clone()), ("resp", doors[0].to_string())]
-    {
+    for (protocol, target) in [("native", cluster.all()[0].config().client), ("resp", doors[0])] {
+        let server = format!("--protocol {protocol} --target {target}");
         for (workload, length) in [
             ("hash", "HLEN loadh"),
             ("list", "LLEN loadl"),
@@ -38,21 +35,17 @@ fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
         ] {
             assert_eq!(redis.ask("FLUSHALL"), "+OK");
             let report = &reports(&format!(
-                "--protocol {protocol} --target {target} --workload {workload} --read-percent 30 --keys 1 \
+                "{server} --workload {workload} --read-percent 30 --keys 1 \
                  --elements 20 --value-size 20 --in-flight 4 --rate 2000 --duration 200ms"
             ))[0];
             assert!(report["ops"] == 400 && report["reads"].as_u64() > Some(50), "{report}");
             let length: u32 = redis.ask(&format!("{length}00000000000"))[1..].parse().unwrap();
             assert!((3..=24).contains(&length), "{protocol}, {workload}: {length}");
         }
-        reports(&format!(
-            "--protocol {protocol} --target {target} --workload set --read-percent 100 --keys 2 --duration 1ms"
-        ));
+        reports(&format!("{server} --workload set --read-percent 100 --keys 2 --duration 1ms"));
         assert_eq!(redis.ask("SCARD loads00000000001"), ":16", "reads find full keys");
         assert_eq!(redis.ask("SET loadh00000000000 text"), "+OK");
-        let output = bench(&format!(
-            "--protocol {protocol} --target {target} --workload hash --keys 1 --duration 50ms"
-        ));
+        let output = bench(&format!("{server} --workload hash --keys 1 --duration 50ms"));
         assert!(String::from_utf8_lossy(&output.stdout).contains("WRONGTYPE"), "{output:?}");
         assert_eq!(output.status.code(), Some(1));
     }

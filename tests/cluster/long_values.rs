@@ -2,9 +2,8 @@
 
 use sunstar::base::limits::{LONG_KEY_MAX, VALUE_MAX};
 use sunstar::client::{ClientError, Command, Multi, MultiAnswer, Rejection, Reply};
-use sunstar_testbed::Shape;
 
-use crate::support::{ONE, THREE, connect, testbed};
+use crate::support::{ONE, ONE_SMP2, THREE, connect, start_native, testbed};
 
 fn bytes(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
@@ -14,8 +13,7 @@ fn bytes(length: usize) -> Vec<u8> {
 
 #[test]
 fn every_operation_takes_any_key_and_long_values() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 2 });
-    let mut client = connect(&cluster);
+    let (_cluster, mut client) = start_native(ONE_SMP2, &[]);
     let (long, longer) = (bytes(VALUE_MAX + 1), bytes(5 * VALUE_MAX));
     for key in [&b""[..], b"key", &bytes(LONG_KEY_MAX)] {
         assert_eq!(client.get(key).unwrap().value, None);
@@ -34,8 +32,7 @@ fn every_operation_takes_any_key_and_long_values() {
 
 #[test]
 fn reads_behind_that_of_a_long_string_see_no_earlier_state() {
-    let cluster = testbed().start(ONE);
-    let mut client = connect(&cluster);
+    let (_cluster, mut client) = start_native(ONE, &[]);
     client.put(b"{t}long", &bytes(2 * VALUE_MAX)).unwrap();
     let reads = [b"{t}long", b"{t}none"].map(|key| client.submit(Command::Get { key }).unwrap());
     let _write = client.submit(Command::Put { key: b"{t}other", value: b"" }).unwrap();
@@ -52,9 +49,8 @@ fn a_long_batch_happens_whole_or_not_at_all() {
     let failing = puts.clone().compare(b"{t}0", None);
     assert_eq!(client.multi(&failing), Ok(MultiAnswer::CompareFailed(keys.len())));
     assert_eq!(client.get(b"{t}0").unwrap().value, None);
-    let Ok(MultiAnswer::Done(answers)) = client.multi(&puts.append(b"{t}0", b"x")) else {
-        panic!()
-    };
+    let batch = puts.append(b"{t}0", b"x");
+    let Ok(MultiAnswer::Done(answers)) = client.multi(&batch) else { panic!() };
     assert_eq!((answers.len(), answers[keys.len()].number), (keys.len() + 1, 201));
     let mget: Vec<&[u8]> =
         [&b"MGET"[..]].into_iter().chain(keys.iter().map(String::as_bytes)).collect();
@@ -73,10 +69,8 @@ fn a_long_append_runs_once_although_its_leader_dies() {
             client.put(b"{log}other", b"").unwrap();
         }
         cluster.node(round).kill();
-        assert_eq!(
-            client.wait(ticket).unwrap().number,
-            (i64::try_from(round).unwrap() + 1) * (6 << 20)
-        );
+        let length = client.wait(ticket).unwrap().number;
+        assert_eq!(length, (i64::try_from(round).unwrap() + 1) * (6 << 20));
         cluster.node(round).start();
         cluster.node(round).await_ready();
     }
@@ -86,14 +80,11 @@ fn a_long_append_runs_once_although_its_leader_dies() {
 
 #[test]
 fn a_value_beyond_the_memory_is_refused_before_it_is_sent() {
-    let cluster = testbed().start_with(ONE, &["--memory=32MiB"]);
-    let mut client = connect(&cluster);
+    let (_cluster, mut client) = start_native(ONE, &["--memory=32MiB"]);
     client.put(b"key", b"old").unwrap();
     let frames = client.counters().frames_sent;
-    assert_eq!(
-        client.put(b"key", &vec![1; 40 << 20]),
-        Err(ClientError::Rejected(Rejection::MemoryFull))
-    );
+    let refused = client.put(b"key", &vec![1; 40 << 20]);
+    assert_eq!(refused, Err(ClientError::Rejected(Rejection::MemoryFull)));
     assert!(client.counters().frames_sent - frames < 40, "it has eighty pieces");
     assert_eq!(client.get(b"key").unwrap().value.unwrap(), b"old");
 }

@@ -7,11 +7,10 @@ use serde_json::Value;
 use sunstar::io::ROUTES;
 use sunstar::reactor::{GroupOperation, PlacementOperation};
 use sunstar::server::SETTINGS;
-use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, http, wait_for, wait_until};
 
 use crate::resp;
-use crate::support::{ONE, THREE, sunstar, testbed};
+use crate::support::{ONE, THREE, items, restart_wiped, sunstar, testbed};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -96,9 +95,7 @@ fn the_tables_of_fields_are_what_nodes_serve() {
     }
     note("Placement", post(cluster.node(0), "/placement", r#"{"operation":"history","last":1}"#));
 
-    let lost = cluster.node(1);
-    lost.wipe();
-    lost.start();
+    restart_wiped(cluster.node(1));
     note("Node status", await_field(cluster.node(0), "/status", "remedy"));
     note("Node replacement", post(cluster.node(0), "/member/n2", "{}"));
 
@@ -107,8 +104,8 @@ fn the_tables_of_fields_are_what_nodes_serve() {
 
 #[test]
 fn the_table_of_redis_commands_is_what_a_node_serves() {
-    let (_cluster, addresses) = resp::start(ONE, false);
-    let served = Connection::connect(addresses[0]).ask("COMMAND LIST").to_uppercase();
+    let (_cluster, mut redis) = resp::start_connected(ONE, false);
+    let served = redis.ask("COMMAND LIST").to_uppercase();
     let page = read("docs/redis.md");
     let documented = rows(&page, "Family").flat_map(|row| quoted(row[1]));
     assert_same(documented, served.split(' ').filter(|name| !name.contains('|')));
@@ -123,10 +120,8 @@ fn redis_examples_give_the_replies_shown() {
         wait_until("the node is empty", || redis.ask("FLUSHALL") == "+OK");
         // Every session has another name: a real one stands in for the one on the page.
         let session = redis.ask("SESSION OPEN");
-        let page = match between(&page, "session open\n\"", "\"").next() {
-            Some(shown) => page.replace(shown, &session),
-            None => page.clone(),
-        };
+        let shown = between(&page, "session open\n\"", "\"").next();
+        let page = shown.map_or_else(|| page.clone(), |shown| page.replace(shown, &session));
         for (line, shown) in page.lines().zip(page.lines().skip(1)) {
             let Some(command) = line.trim().strip_prefix("$ redis-cli ") else { continue };
             let reply = match command.trim_start_matches("-c ") {
@@ -178,7 +173,7 @@ fn post(node: &Node, path: &str, body: &str) -> Value {
 
 /// Adds the path of every field within `value`, such as `Node status.cores[].turns`.
 fn collect_fields(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
-    for element in value.as_array().into_iter().flatten() {
+    for element in items(value) {
         collect_fields(&format!("{path}[]"), element, fields);
     }
     for (name, value) in value.as_object().into_iter().flatten() {

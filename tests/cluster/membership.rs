@@ -1,8 +1,7 @@
 //! Groups move to other nodes under load: nothing fails, nothing is in doubt, nothing is lost.
 
 use serde_json::{Value, json};
-use sunstar_test_appends::assert_appends_survive;
-use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
 use crate::support::{THREE, testbed};
@@ -26,8 +25,7 @@ fn all_three_nodes_of_a_group_are_replaced_by_three_others_in_one_change() {
     cluster.assert_replicas_agree();
 
     for position in [0, 3] {
-        let status = cluster.node(position).terminate();
-        assert!(status.success(), "{status}");
+        assert_eq!(cluster.node(position).terminate().code(), Some(0));
         cluster.node(position).start();
     }
     cluster.await_leaders();
@@ -55,12 +53,10 @@ fn one_node_comes_as_a_learner_is_promoted_and_goes() {
     let step = |words: &[&str]| group(&cluster, 4, words);
     let added = step(&["add", "g1", "n4", "--learner"]).expect("done");
     assert_eq!((&added["learners"], holders(&cluster, 1).len()), (&json!([4]), 4));
-    let promoted = step(&["promote", "g1", "n4"]).expect("done");
-    assert_eq!(promoted["voters"], json!([1, 2, 3, 4]));
+    assert_eq!(step(&["promote", "g1", "n4"]).expect("done")["voters"], json!([1, 2, 3, 4]));
     step(&["add", "g1", "n4"]).expect("is so already");
     step(&["remove", "g1", "n2"]).expect("done");
-    let members = step(&["members", "g1"]).expect("answered");
-    assert_eq!(members["voters"], json!([1, 3, 4]));
+    assert_eq!(step(&["members", "g1"]).expect("answered")["voters"], json!([1, 3, 4]));
     for (words, reason) in [
         (&["remove", "g1", "n2"][..], "not-a-member"),
         (&["add", "g1", "n9"], "unknown-node"),
@@ -75,8 +71,7 @@ fn one_node_comes_as_a_learner_is_promoted_and_goes() {
 /// Which nodes have a replica of `group`.
 fn holders(cluster: &Cluster, group: u32) -> Vec<u64> {
     let holds = |node: &&Node| {
-        let status = node.status();
-        status.is_some_and(|status| status.groups().iter().any(|it| it.group == group))
+        node.status().is_some_and(|status| status.groups().iter().any(|it| it.group == group))
     };
     cluster.all().iter().filter(holds).map(|node| node.config().id).collect()
 }

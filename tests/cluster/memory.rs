@@ -6,17 +6,18 @@ use sunstar::client::blocking::Client;
 use sunstar::client::{ClientError, Rejection};
 use sunstar::wire::client::Outcome;
 use sunstar::wire::frame::{FrameKind, append_frame};
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::wait_until;
 
-use crate::support::{ONE, RawConnection, THREE, connect, key_of, testbed};
+use crate::support::{
+    ONE, ONE_SMP2, RawConnection, THREE, connect, encoded, key_of, read_frame, start_native,
+};
 
 /// Of which about a hundred fill the memory that these nodes are given.
 static VALUE: [u8; 300 << 10] = [b'v'; 300 << 10];
 
 #[test]
 fn writes_past_the_bound_are_refused_until_deletes_make_room() {
-    let cluster = testbed().start_with(THREE, &["--memory=32MiB"]);
-    let mut client = connect(&cluster);
+    let (cluster, mut client) = start_native(THREE, &["--memory=32MiB"]);
     let written = fill(&mut client, key);
     assert!(written > 32, "refused after {written} values of 300 KiB");
     for node in cluster.all() {
@@ -38,13 +39,10 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
     }
     // What a follower has not applied yet does not matter: the leader has.
     client.put(key(0).as_bytes(), b"room again").expect("a write below the bound");
-    let found = client.get(key(0).as_bytes()).expect("a read").value;
-    assert_eq!(found.as_deref(), Some(&b"room again"[..]));
+    assert_eq!(client.get(key(0).as_bytes()).expect("a read").value.unwrap(), b"room again");
     wait_until("all nodes hold less than they may", || {
-        cluster.all().iter().all(|node| {
-            let core = &node.status().expect("it runs").cores[0];
-            core.state_bytes < core.memory_max
-        })
+        let mut statuses = cluster.all().iter().map(|node| node.status().expect("it runs"));
+        statuses.all(|it| it.cores[0].state_bytes < it.cores[0].memory_max)
     });
     cluster.assert_replicas_agree();
 }
@@ -52,8 +50,7 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
 /// The memory is the node's, however many cores it has and wherever its groups are.
 #[test]
 fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
-    let mut cluster = testbed().start_with(Shape { nodes: 1, smp: 2 }, &["--memory=64MiB"]);
-    let mut client = connect(&cluster);
+    let (mut cluster, mut client) = start_native(ONE_SMP2, &["--memory=64MiB"]);
     let map = RawConnection::greet(cluster.node(0).config().client, GroupId(1)).0.map();
     for group in [GroupId(1), GroupId(2)] {
         let tag = String::from_utf8(key_of(&map, group)).expect("text");
@@ -75,16 +72,14 @@ fn many_connections_hold_no_more_than_one_bound() {
     const GREEDY: usize = 96;
     const MIB: usize = 1 << 20;
     static LARGE: [u8; MIB] = [b'v'; MIB];
-    let mut cluster = testbed().start_with(ONE, &["--memory=32MiB"]);
+    let (mut cluster, mut client) = start_native(ONE, &["--memory=32MiB"]);
     let address = cluster.node(0).config().client;
-    let mut client = connect(&cluster);
     let (mut asking, _) = RawConnection::greet(address, GroupId(1));
     let key = key_of(&asking.map(), GroupId(1));
     client.put(&key, &LARGE).expect("there is memory for it");
     let before = cluster.node(0).process().resident_bytes();
 
-    let mut frame = Vec::new();
-    append_frame(FrameKind::Write, &vec![0; 4 * MIB - 1], &mut frame);
+    let frame = encoded(|out| append_frame(FrameKind::Write, &vec![0; 4 * MIB - 1], out));
     let mut greedy = Vec::new();
     for number in 0..GREEDY {
         let (mut connection, _) = RawConnection::greet(address, GroupId(1));
@@ -93,7 +88,7 @@ fn many_connections_hold_no_more_than_one_bound() {
             let _ = connection.send(&frame[..3 * MIB]);
         } else {
             for request in 0..8 {
-                let _ = connection.try_send_read(request, GroupId(1), &key);
+                let _ = connection.send(&read_frame(request, GroupId(1), &key));
             }
         }
         greedy.push(connection);
@@ -108,16 +103,14 @@ fn many_connections_hold_no_more_than_one_bound() {
     // Twice what buffers may hold, since they grow by doubling; a turn's replies; and what the allocator
     // keeps of what was freed (`io/memory.rs`), for its next use, in pieces: some 170 MiB at most, as seen.
     let tried = GREEDY / 2 * (3 + 8) * MIB;
-    let grown_max = tried / 2;
-    assert!(grown < grown_max as u64, "{} MiB more than before", grown >> 20);
+    assert!(grown < tried as u64 / 2, "{} MiB more than before", grown >> 20);
 
     let read = asking.read(1, GroupId(1), &key);
     assert_eq!((read.outcome, read.value.len()), (Outcome::Ok, MIB), "who holds little is served");
     client.put(&key, b"and so is a write").expect("it serves");
     drop(greedy);
-    wait_until("nothing is held any more", || {
-        cluster.node(0).status().expect("it runs").cores[0].client_buffers_bytes == 0
-    });
+    let held_bytes = || cluster.all()[0].status().expect("it runs").cores[0].client_buffers_bytes;
+    wait_until("nothing is held any more", || held_bytes() == 0);
 }
 
 fn key(number: usize) -> String {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use sunstar::base::GroupId;
 use sunstar_test_appends::assert_appends_survive;
-use sunstar_testbed::{Cluster, Progress, Shape, wait_for};
+use sunstar_testbed::{Cluster, Progress, wait_for};
 
 use crate::lanes::await_merging;
-use crate::support::testbed;
+use crate::support::{THREE_SMP2, testbed};
 
 const CLIENTS: usize = 6;
 /// The group with three lanes: the first to join.
@@ -36,7 +36,7 @@ fn the_other_lanes_wait_for_an_election_and_not_for_its_timeout() {
 /// Gives all slots to a group with three lanes, and demands that `disturb` loses nothing of a load.
 fn under_load(arguments: &[&str], disturb: impl FnOnce(&mut Cluster, &Progress)) {
     // Lanes are on cores of their own, if there are several.
-    let mut cluster = testbed().start_with(Shape { nodes: 3, smp: 2 }, arguments);
+    let mut cluster = testbed().start_with(THREE_SMP2, arguments);
     cluster.ctl().done(&["join", "--lanes", "3", "--wait"]);
     cluster.ctl().done(&["leave", "g1,g2,g3,g4,g5,g6", "--wait"]);
     // As `ctl drain --wait` asks of every lane.

@@ -5,19 +5,17 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Node, Shape, wait_for, wait_until};
+use sunstar_testbed::{Node, wait_for, wait_until};
 
 use crate::resp;
-use crate::support::{ONE, THREE, connect, testbed};
+use crate::support::{ONE, ONE_SMP2, THREE, connect, testbed};
 
 #[test]
 fn metrics_count_the_commands_of_both_protocols() {
-    let (cluster, addresses) = resp::start(Shape { nodes: 1, smp: 2 }, false);
-    let mut redis = Connection::connect(addresses[0]);
+    let (cluster, mut redis) = resp::start_connected(ONE_SMP2, false);
     assert_eq!(redis.ask("SET key text"), "+OK");
     assert!(redis.ask("INCR key").starts_with("-ERR"));
-    let mut client = connect(&cluster);
-    client.get(b"absent").expect("a read");
+    connect(&cluster).get(b"absent").expect("a read");
 
     let node = &cluster.all()[0];
     let (_, text) = node.get("/metrics");
@@ -46,15 +44,12 @@ fn metrics_count_the_commands_of_both_protocols() {
 fn a_redis_client_that_is_closed_for_its_replies_is_counted() {
     let (cluster, addresses) = resp::start(ONE, false);
     let mut redis = Connection::connect(addresses[0]);
-    redis
-        .call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0"])
-        .expect("a reply");
+    redis.call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0"]).unwrap();
     assert_eq!(redis.ask("SETRANGE key 999999 x"), ":1000000");
     let mut deaf = TcpStream::connect(addresses[0]).expect("it listens");
     deaf.write_all(&b"GET key\r\n".repeat(50)).expect("sent");
-    wait_until("it is counted", || {
-        cluster.all()[0].get("/metrics").1.lines().any(|it| it == "sunstar_dropped_clients_total 1")
-    });
+    let (node, line) = (&cluster.all()[0], "sunstar_dropped_clients_total 1");
+    wait_until("it is counted", || node.get("/metrics").1.lines().any(|it| it == line));
 }
 
 #[test]

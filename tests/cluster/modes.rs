@@ -2,20 +2,18 @@
 
 use std::net::SocketAddr;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, free_address, wait_until};
 
 use crate::manual::{between, read};
 use crate::resp::start;
-use crate::support::{ONE, STEADY, THREE, sunstar, testbed};
+use crate::support::{ONE, STEADY, THREE, set_each, sunstar, testbed};
 
 /// Gives each node a plain listener.
 fn serve_plain(cluster: &mut Cluster) -> Vec<SocketAddr> {
     let addresses: Vec<_> = cluster.configs().map(|_| free_address()).collect();
-    for (node, address) in addresses.iter().enumerate() {
-        cluster.node(node).config_mut().set("resp-plain-addr", address);
-    }
+    set_each(cluster, "resp-plain-addr", &addresses);
     addresses
 }
 
@@ -129,7 +127,7 @@ fn a_mixed_cluster_is_reported_and_stays_healthy() {
         let warnings = health["warnings"].to_string();
         code == 0 && warnings.contains("forwarded by n3 but answered with MOVED by n1,n2")
     });
-    let overview: Value = serde_json::from_str(&cluster.node(2).get("/overview").1).unwrap();
+    let overview = cluster.node(2).json("/overview");
     let listeners = json!([{"address": addresses[2], "forward": true}]);
     assert_eq!(overview["nodes"][2]["load"]["redis_listeners"], listeners);
 }
@@ -149,9 +147,7 @@ fn recipes_and_packages_serve_plain_clients() {
         let text = read(file);
         let section = between(&text, "\n[resp]", "\n[").next().expect(file);
         let usual_port = section.lines().find(|line| line.ends_with(":6379\"")).expect(file);
-        assert!(
-            usual_port.starts_with("plain_addr") || section.contains("\nforward = true"),
-            "{file}"
-        );
+        let forwards = section.contains("\nforward = true");
+        assert!(usual_port.starts_with("plain_addr") || forwards, "{file}");
     }
 }

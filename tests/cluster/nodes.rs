@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Cluster, Ctl, Node, NodeConfig, Shape, free_address, http, wait_until};
 
-use crate::support::{ONE, THREE, sunstar, testbed};
+use crate::support::{ONE, THREE, items, sunstar, testbed, version_max};
 
 const CLIENTS: usize = 6;
 
@@ -13,8 +13,7 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
     let mut cluster = testbed().start(THREE);
     cluster.join(4, 2);
     cluster.ctl().await_health();
-    let (code, view) = cluster.ctl().json(&["nodes"]);
-    assert_eq!((code, names(&view["nodes"], "node")), (0, vec![1, 2, 3, 4]), "{view}");
+    assert_eq!(node_ids(&cluster.ctl().done(&["nodes"])), [1, 2, 3, 4]);
 
     let config = cluster.node(3).config().clone();
     assert!(cluster.node(3).terminate().success());
@@ -51,13 +50,12 @@ fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
         (6, "POST /placement", &by_hand, true),
         (5, "POST /placement", &as_an_older_node, true),
     ] {
-        let cluster = testbed().start_with(ONE, &[&format!("--cluster-version-max={version}")]);
+        let cluster = testbed().start_with(ONE, &[&version_max(version)]);
         let node = &cluster.all()[0];
         wait_until("all groups have the version", || {
             let status: Value = serde_json::from_str(&node.get("/status").1).unwrap_or_default();
-            let groups = status["cores"][0]["groups"].as_array();
-            groups
-                .is_some_and(|all| !all.is_empty() && all.iter().all(|it| it["version"] == version))
+            let groups: Vec<_> = items(&status["cores"][0]["groups"]).collect();
+            !groups.is_empty() && groups.iter().all(|it| it["version"] == version)
         });
         let [client, peer] = [free_address(), free_address()].map(|it| it.to_string());
         let body = json!({"operation": "add-node", "node": 2, "client_address": client, "peer_address": peer});
@@ -87,7 +85,7 @@ fn groups_slots_and_nodes_come_and_go_under_load() {
         cluster.ctl().done(&["drain", "n1", "--wait"]);
         progress.await_more("with one node drained", 10);
         let view = cluster.ctl().done(&["decommission", "n1"]);
-        assert_eq!(names(&view["nodes"], "node"), [2, 3, 4]);
+        assert_eq!(node_ids(&view), [2, 3, 4]);
         assert!(cluster.remove(0).terminate().success());
         progress.await_more("without it", 10);
         cluster.ctl().await_health();
@@ -98,7 +96,7 @@ fn groups_slots_and_nodes_come_and_go_under_load() {
     assert!(view["history"].as_array().expect("a list").len() >= 7, "{view}");
 }
 
-/// It is told by those who let it in no more. Whoever asks it is answered by others.
+/// The node learns of its removal from the peers that refuse it. Other nodes answer `ctl` in its place.
 #[test]
 fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
     let mut cluster = testbed().start(Shape { nodes: 4, smp: 2 });
@@ -109,18 +107,15 @@ fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
     let silent_last = cluster.all().iter().rev().map(|node| node.config().admin);
     Ctl::new(testbed().program(), silent_last).done(&["decommission", "n1"]);
     cluster.node(0).resume();
-    let knows = |(_, status): (u16, String)| {
-        serde_json::from_str::<Value>(&status).is_ok_and(|status| status["removed"] == true)
-    };
-    wait_until("it knows", || knows(cluster.all()[0].get("/status")));
+    let status = || serde_json::from_str::<Value>(&cluster.all()[0].get("/status").1);
+    wait_until("it knows", || status().is_ok_and(|it| it["removed"] == true));
     let (code, reasons) = cluster.node(0).get("/readyz");
     assert!(code == 503 && reasons.contains("n1 was removed"), "{reasons}");
     assert!(cluster.node(0).log().contains("was removed from the cluster"));
     // n1 is named first, and answers.
-    let (code, view) = cluster.ctl().json(&["nodes"]);
-    assert_eq!((code, names(&view["nodes"], "node")), (0, vec![2, 3, 4]), "{view}");
+    assert_eq!(node_ids(&cluster.ctl().done(&["nodes"])), [2, 3, 4]);
     cluster.ctl().done(&["join", "--groups", "1", "--wait"]);
-    // So it does once it starts again: it is not started.
+    // The node remembers its removal, and refuses to start again.
     cluster.node(0).kill();
     cluster.node(0).assert_start_fails("n1 was removed from the cluster, says the shard map");
 }
@@ -143,8 +138,7 @@ fn what_cannot_be_is_refused_with_the_reason() {
     ] {
         assert_refused(&cluster, words, reason);
     }
-    let (code, _) = cluster.ctl().json(&["move", "7-3", "--to", "g1"]);
-    assert_eq!(code, 2);
+    assert_eq!(cluster.ctl().json(&["move", "7-3", "--to", "g1"]).0, 2);
     cluster.ctl().done(&["group", "remove", "g1", "n3"]);
     cluster.ctl().done(&["group", "remove", "g1", "n2"]);
     assert_refused(&cluster, &["group", "remove", "g1", "n1"], "last-voter");
@@ -180,7 +174,6 @@ fn assert_refused(cluster: &Cluster, words: &[&str], reason: &str) {
     }
 }
 
-fn names(list: &Value, key: &str) -> Vec<u64> {
-    let items = list.as_array().into_iter().flatten();
-    items.filter_map(|item| item[key].as_u64()).collect()
+fn node_ids(view: &Value) -> Vec<u64> {
+    items(&view["nodes"]).filter_map(|item| item["node"].as_u64()).collect()
 }

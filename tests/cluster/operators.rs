@@ -11,7 +11,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, NodeConfig, Shape, http, wait_for, wait_until};
 
 use crate::resp::start_with;
-use crate::support::{ONE, THREE, testbed};
+use crate::support::{ONE, THREE, items, set_each, testbed};
 
 fn health(cluster: &Cluster) -> (bool, String) {
     let output = cluster.ctl().command(&["health"]).output().expect("the program runs");
@@ -77,19 +77,15 @@ fn a_node_that_dies_during_a_request_is_not_taken_for_a_wrong_port() {
 #[test]
 fn a_dead_zone_is_one_cause_and_only_a_warning_once_it_is_drained() {
     let mut cluster = testbed().prepare(Shape { nodes: 5, smp: 1 });
-    for (position, zone) in "aabcc".chars().enumerate() {
-        cluster.node(position).config_mut().set("zone", zone);
-    }
+    set_each(&mut cluster, "zone", "aabcc".chars());
     cluster.start_all();
     let ctl = cluster.ctl();
     wait_until("no zone's loss would stop anything", || {
         let (code, health) = ctl.json(&["health"]);
-        let zones = health["zones"].as_array().into_iter().flatten();
-        code == 0 && zones.filter(|it| it["stops"] == json!([])).count() == 3
+        code == 0 && items(&health["zones"]).filter(|it| it["stops"] == json!([])).count() == 3
     });
     wait_until("the page tells of the steps that parted the replicas", || {
-        let events = overview(&cluster.all()[0]).map(|mut it| it["events"].take());
-        events.iter().filter_map(Value::as_array).flatten().any(|it| it["node"] == 0)
+        overview(&cluster.all()[0]).is_some_and(|it| items(&it["events"]).any(|it| it["node"] == 0))
     });
     let await_one_cause = |text: &str| {
         wait_until(text, || {
@@ -107,10 +103,8 @@ fn a_dead_zone_is_one_cause_and_only_a_warning_once_it_is_drained() {
         wait_until("it is drained", || ctl.json(&["drain", node]).0 == 0);
     }
     let text = wait_for("only warnings are left", || Some(health(&cluster)).filter(|it| it.0)).1;
-    assert!(
-        text.contains("n4 is drained and down (also n5)") && !text.contains("Start it"),
-        "{text}"
-    );
+    assert!(text.contains("n4 is drained and down (also n5)"), "{text}");
+    assert!(!text.contains("Start it"), "{text}");
 }
 
 #[test]
@@ -168,13 +162,10 @@ fn a_removed_id_joins_again_and_its_old_disk_stays_out() {
     cluster.ctl().done(&["decommission", "n4"]);
     // n3 misses the return.
     cluster.node(2).kill();
-    let mut config = old.config().clone();
-    config.join_through(cluster.all()[0].config().admin);
-    *old.config_mut() = config.clone();
+    let config = old.config_mut().join_through(cluster.all()[0].config().admin).clone();
     cluster.add(NodeConfig { data_dir: cluster.directory().join("new"), ..config }).start();
-    wait_until("n4 holds replicas", || {
-        cluster.all()[3].status().is_some_and(|it| !it.groups().is_empty())
-    });
+    let n4 = &cluster.all()[3];
+    wait_until("n4 holds replicas", || n4.status().is_some_and(|it| !it.groups().is_empty()));
     cluster.node(2).start();
     cluster.ctl().await_health();
     cluster.assert_replicas_agree();
@@ -207,10 +198,9 @@ fn the_only_founder_joins_again_without_founding_anything() {
 #[test]
 fn a_first_start_is_one_cause_and_leaves_no_warnings() {
     let mut cluster = testbed().prepare(THREE);
-    cluster.node(0).start();
-    let waiting = wait_for("n1 waits", || {
-        overview(&cluster.all()[0]).filter(|it| it["verdict"] == "critical")
-    });
+    let node = cluster.node(0);
+    node.start();
+    let waiting = wait_for("n1 waits", || overview(node).filter(|it| it["verdict"] == "critical"));
     // The machine may have troubles of its own, such as a disk that is nearly full.
     let causes = waiting["causes"].as_array().expect("a list").iter();
     let mut messages = causes.skip(1).filter_map(|it| it["message"].as_str());
@@ -219,11 +209,8 @@ fn a_first_start_is_one_cause_and_leaves_no_warnings() {
     assert!(!waiting.to_string().contains("recover-quorum"), "{waiting}");
     let (_, text) = health(&cluster);
     assert!(text.contains("g0 waits for n2,n3") && !text.contains("recover-quorum"), "{text}");
-    assert_eq!(
-        text.lines().filter(|it| it.contains("n2") || it.contains("g1")).count(),
-        1,
-        "{text}"
-    );
+    let mentions = text.lines().filter(|it| it.contains("n2") || it.contains("g1"));
+    assert_eq!(mentions.count(), 1, "{text}");
 
     cluster.node(1).start();
     cluster.node(2).start();

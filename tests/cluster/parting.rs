@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use sunstar::base::{GroupId, Sequence};
 use sunstar::wire::client::Outcome;
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Progress, Shape, wait_for, work_during};
+use sunstar_testbed::{Cluster, Progress, wait_for, work_during};
 
 use crate::resp::{ask_any, start_with};
-use crate::support::{RawConnection, key_of, testbed};
+use crate::support::{RawConnection, THREE_SMP2, key_of, testbed};
 
 /// Clients at a time.
 const CLIENTS: usize = 12;
@@ -39,20 +39,18 @@ fn increment(doors: &[SocketAddr], client: usize, progress: &Progress) -> Count 
     let mut door = doors[client % doors.len()];
     let mut connection = Connection::try_connect(door);
     while !progress.is_stopped() {
-        let reply = connection.as_mut().map(|connection| connection.ask_all(&command));
-        match reply {
-            Ok(Ok(replies)) if replies[0].starts_with(':') => {
+        match connection.as_mut().map(|it| it.ask_all(&command).map(|mut all| all.remove(0))) {
+            Ok(Ok(reply)) if reply.starts_with(':') => {
                 count.answered += 1;
-                assert_eq!(replies[0], format!(":{}", count.answered), "answered in order");
+                assert_eq!(reply, format!(":{}", count.answered), "answered in order");
                 progress.round_done(client);
                 continue;
             }
-            Ok(Ok(replies)) => {
-                let named = replies[0].strip_prefix("-MOVED ").and_then(|it| it.split(' ').nth(1));
-                // Others say that nothing was done, too.
-                let is_sent_away =
-                    ["-CLUSTERDOWN", "-LOADING"].iter().any(|code| replies[0].starts_with(code));
-                assert!(named.is_some() || is_sent_away, "{replies:?}");
+            Ok(Ok(reply)) => {
+                let named = reply.strip_prefix("-MOVED ").and_then(|it| it.split(' ').nth(1));
+                // These errors also mean that the command was not executed.
+                let is_outage = ["-CLUSTERDOWN", "-LOADING"].iter().any(|it| reply.starts_with(it));
+                assert!(named.is_some() || is_outage, "{reply}");
                 let named = named.map(|address| address.parse().expect("an address"));
                 door = named.unwrap_or_else(|| next(doors, door));
             }
@@ -72,8 +70,7 @@ fn next(doors: &[SocketAddr], door: SocketAddr) -> SocketAddr {
 }
 
 fn assert_all_answered(forward: bool) {
-    let (mut cluster, doors) =
-        start_with(Shape { nodes: 3, smp: 2 }, &[&format!("--resp-forward={forward}")]);
+    let (mut cluster, doors) = start_with(THREE_SMP2, &[&format!("--resp-forward={forward}")]);
     let count = |client: usize, progress: &Progress| increment(&doors, client, progress);
     let counts = work_during(CLIENTS, count, |progress| restart_all(&mut cluster, progress));
     for (client, count) in counts.iter().enumerate() {
@@ -95,16 +92,14 @@ fn clients_that_know_no_cluster_are_answered_before_a_node_ends() {
 /// The same in frames: appends of one byte, whose answers are lengths.
 #[test]
 fn native_clients_are_answered_before_a_node_ends() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     let addresses: Vec<_> = cluster.configs().map(|config| config.client).collect();
     let map = RawConnection::greet(addresses[0], GroupId(1)).0.map();
-    let keys: Vec<(GroupId, Vec<u8>)> = (0..CLIENTS)
-        .map(|client| {
-            let group = map.groups[client % map.groups.len()].group;
-            let own = format!("}}{client}").into_bytes();
-            (group, [b"{".to_vec(), key_of(&map, group), own].concat())
-        })
-        .collect();
+    let own_key = |client: usize| {
+        let group = map.groups[client % map.groups.len()].group;
+        (group, [b"{".to_vec(), key_of(&map, group), format!("}}{client}").into_bytes()].concat())
+    };
+    let keys: Vec<_> = (0..CLIENTS).map(own_key).collect();
     let append = |client: usize, progress: &Progress| {
         let (group, key) = &keys[client];
         append_bytes(&addresses, (*group, key), client, progress)
@@ -133,13 +128,9 @@ fn append_bytes(
         (reply.outcome == Outcome::Ok).then_some(reply.session)
     });
     let mut connection = RawConnection::try_greet(addresses[at], group);
-    for number in 1.. {
-        if progress.is_stopped() {
-            break;
-        }
+    for number in (1..u64::MAX).take_while(|_| !progress.is_stopped()) {
         let place = (group, session, Sequence(number));
-        let reply = connection.as_mut().map(|(it, _)| it.append(number, place, key, b"x"));
-        match reply {
+        match connection.as_mut().map(|(it, _)| it.append(number, place, key, b"x")) {
             Ok(Ok(reply)) if reply.outcome == Outcome::Ok => {
                 count.answered += 1;
                 assert_eq!(reply.number.unsigned_abs(), count.answered, "answered in order");

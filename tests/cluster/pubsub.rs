@@ -3,16 +3,15 @@
 use std::net::SocketAddr;
 
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::wait_until;
 
 use crate::resp::start;
+use crate::support::THREE_SMP2;
 
 /// Connects and subscribes, once the node has reached the others.
 fn subscriber(door: SocketAddr) -> Connection {
     let mut redis = Connection::connect(door);
-    wait_until("the node serves subscribers", || {
-        redis.ask("SUBSCRIBE news") == "subscribe news :1"
-    });
+    wait_until("subscribers are served", || redis.ask("SUBSCRIBE news") == "subscribe news :1");
     redis
 }
 
@@ -22,17 +21,15 @@ fn broadcast(door: SocketAddr, subscribers: &mut [Connection]) {
     assert!(replies.iter().all(|reply| reply.starts_with(':')), "{replies:?}");
     for subscriber in subscribers {
         for command in &commands {
-            assert_eq!(
-                subscriber.receive().expect("a message").to_string(),
-                command.replace("PUBLISH", "message")
-            );
+            let message = subscriber.receive().expect("a message").to_string();
+            assert_eq!(message, command.replace("PUBLISH", "message"));
         }
     }
 }
 
 #[test]
 fn messages_reach_all_subscribers_once_and_in_order() {
-    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let (mut cluster, doors) = start(THREE_SMP2, true);
     let mut subscribers: Vec<_> =
         doors.iter().flat_map(|&door| [door; 3]).map(subscriber).collect();
     let mut admin = Connection::connect(doors[0]);
@@ -57,7 +54,7 @@ fn messages_reach_all_subscribers_once_and_in_order() {
 
 #[test]
 fn a_message_longer_than_any_frame_reaches_all_cores_in_its_place() {
-    let (_cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let (_cluster, doors) = start(THREE_SMP2, true);
     let mut subscribers: Vec<_> =
         doors.iter().flat_map(|&door| [door; 2]).map(subscriber).collect();
     let mut publisher = Connection::connect(doors[0]);

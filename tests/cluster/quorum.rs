@@ -1,17 +1,15 @@
 //! A majority is lost for good: what a survivor can be made to do, and what it refuses.
 
-use sunstar::client::Options;
-use sunstar::client::blocking::Client;
 use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
+use sunstar_testbed::{Cluster, Node, wait_for, wait_until};
 
-use crate::support::{ONE, testbed};
+use crate::support::{ONE, THREE_SMP2, client_of, testbed};
 
 const FORCE: &str = "--i-understand-that-data-may-be-lost";
 
 #[test]
 fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| progress.await_more("at first", 20));
     // Then the survivor has all that was acknowledged.
@@ -22,9 +20,7 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
     let (status, said) = config.run("recover-quorum", &arguments);
     assert!(!status.success() && said.contains("in use"), "while it runs: {said}");
     assert!(cluster.node(0).terminate().success());
-    for lost in 1..3 {
-        cluster.node(lost).wipe();
-    }
+    cluster.nodes()[1..].iter_mut().for_each(Node::wipe);
 
     let (status, said) = config.run("recover-quorum", &arguments[..2]);
     assert_eq!(status.code(), Some(2), "without consent: {said}");
@@ -43,11 +39,10 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
 
     cluster.node(0).start();
     assert_all_found(&targets[..1], &ledgers);
-    let mut client = Client::connect(&targets[..1], Options::default()).expect("it serves");
-    client.put(b"key", b"value").expect("a write");
-    // And it is no passing fancy.
+    client_of(cluster.node(0)).put(b"key", b"value").expect("a write");
+    // The forced membership survives a restart.
     cluster.node(0).restart();
-    let mut client = Client::connect(&targets[..1], Options::default()).expect("it serves");
+    let mut client = client_of(cluster.node(0));
     assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
     two_blank_nodes_come_back(&mut cluster);
     assert_all_found(&targets, &ledgers);
@@ -67,8 +62,7 @@ fn two_blank_nodes_come_back(cluster: &mut Cluster) {
     survivor.done(&["member", "replace", "n2"]);
     survivor.done(&["member", "replace", "n3"]);
     for name in ["n2", "n3"] {
-        let up = format!("node up node={name}");
-        wait_until(&up, || cluster.all()[0].log_since_start().contains(&up));
+        cluster.all()[0].await_log(&format!("node up node={name}"));
     }
     survivor.done(&["group", "set", "g1", "n1,n2,n3"]);
     for node in &cluster.all()[1..] {

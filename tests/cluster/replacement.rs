@@ -6,24 +6,16 @@ use serde_json::{Value, json};
 use sunstar_test_appends::assert_appends_survive;
 use sunstar_testbed::{Cluster, Shape, http, wait_for, wait_until};
 
-use crate::support::{THREE, testbed};
+use crate::support::{THREE, THREE_SMP2, restart_wiped, testbed, version_max};
 
 const CLIENTS: usize = 6;
-
-/// SIGKILL, and the disk is gone; the process starts again on a new one.
-fn wipe(cluster: &mut Cluster, position: usize) {
-    cluster.node(position).wipe();
-    cluster.node(position).start();
-}
 
 /// Nobody can say that all is done for a node that is down: it may be about to call with another disk.
 fn assert_not_done_while_down(cluster: &mut Cluster, position: usize) {
     cluster.node(position).kill();
     let name = format!("n{}", position + 1);
-    wait_until("its death is known", || {
-        let answer = replace(cluster, 0, &name, &["--timeout=0"]);
-        said(&answer)["up"] == false
-    });
+    let is_down = || said(&replace(cluster, 0, &name, &["--timeout=0"]))["up"] == false;
+    wait_until("its death is known", is_down);
     let late = replace(cluster, 0, &name, &["--timeout=1"]);
     assert!(!late.status.success(), "{late:?}");
     assert_eq!(said(&late)["reason"], "late");
@@ -45,8 +37,7 @@ fn replace(cluster: &Cluster, asked: usize, node: &str, more: &[&str]) -> Output
 }
 
 fn said(output: &Output) -> Value {
-    let text = String::from_utf8_lossy(&output.stdout);
-    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 fn assert_replaced(output: &Output) {
@@ -59,7 +50,7 @@ fn assert_replaced(output: &Output) {
 
 #[test]
 fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(THREE_SMP2);
     assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 20);
         let alive = replace(cluster, 0, "n2", &["--timeout=0"]);
@@ -67,14 +58,12 @@ fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
 
         let mut last = String::new();
         for round in 0..2 {
-            wipe(cluster, 1);
+            restart_wiped(cluster.node(1));
             let refused = await_refusal(cluster, 0, 2);
             assert_ne!(last, refused, "another disk");
             assert_eq!(await_refusal(cluster, 2, 2), refused, "by everyone, as the same");
             let why = "sunstar ctl member replace n2";
-            wait_until("the wiped node says why it is alone", || {
-                cluster.all()[1].log().contains(why)
-            });
+            wait_until("the wiped node logs the remedy", || cluster.all()[1].log().contains(why));
             assert!(cluster.all()[0].log().contains(why), "and so do the others");
             progress.await_more("without it", 10);
             let unknown = replace(cluster, 0, "n2", &["--incarnation=00000000000000aa"]);
@@ -103,7 +92,7 @@ fn a_replacement_may_have_another_number_of_cores() {
     let mut cluster = testbed().start(THREE);
     for (position, smp) in [(2, 2), (0, 3)] {
         cluster.node(position).config_mut().set("smp", smp);
-        wipe(&mut cluster, position);
+        restart_wiped(cluster.node(position));
         let name = format!("n{}", position + 1);
         await_refusal(&cluster, 1, position as u64 + 1);
         assert_replaced(&replace(&cluster, 1, &name, &[]));
@@ -112,9 +101,8 @@ fn a_replacement_may_have_another_number_of_cores() {
     cluster.assert_replicas_agree();
     // Who insists on another number is told the right one.
     let node = cluster.node(2);
-    node.wipe();
     node.config_mut().set("groups", 24);
-    node.start();
+    restart_wiped(node);
     assert!(!node.await_exit().success());
     let said = node.log_since_start();
     assert!(said.contains("runs with --groups 3"), "{said}");
@@ -126,7 +114,7 @@ fn a_node_that_was_down_when_another_was_replaced_learns_of_it() {
     assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 10);
         cluster.node(4).kill();
-        wipe(cluster, 1);
+        restart_wiped(cluster.node(1));
         await_refusal(cluster, 0, 2);
         let late = replace(cluster, 0, "n2", &["--timeout=2"]);
         let answer = said(&late);
@@ -143,8 +131,7 @@ fn a_node_that_was_down_when_another_was_replaced_learns_of_it() {
 #[test]
 fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
     for version in [5, sunstar::base::ClusterVersion::NEWEST.0] {
-        let mut cluster =
-            testbed().start_with(THREE, &[&format!("--cluster-version-max={version}")]);
+        let mut cluster = testbed().start_with(THREE, &[&version_max(version)]);
         cluster.ctl().await_health();
         wait_until("the cluster's version has a plan", || cluster.ctl().json(&["plan"]).0 == 0);
         let directory = cluster.node(2).config().data_dir.clone();
@@ -163,9 +150,8 @@ fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
             members["learners"] == json!([3]) && members["outgoing"] == json!([])
         });
         let await_plan = |cluster: &Cluster, line: &str| {
-            let says =
-                || cluster.all()[0].ctl().json(&["plan"]).1["waits"].to_string().contains(line);
-            wait_until(line, says);
+            let ctl = cluster.all()[0].ctl();
+            wait_until(line, || ctl.json(&["plan"]).1["waits"].to_string().contains(line));
         };
         await_plan(&cluster, "n3 does not vote in g1, where the map names it: it is down");
 
@@ -174,9 +160,8 @@ fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
         cluster.node(2).start();
         if version == 5 {
             await_plan(&cluster, "run `sunstar ctl member replace n3`");
-            wait_until("the blank disk is forgotten", || {
-                cluster.all()[0].status().is_some_and(|it| it.refused.is_empty())
-            });
+            let refuses_none = || cluster.all()[0].status().is_some_and(|it| it.refused.is_empty());
+            wait_until("the blank disk is forgotten", refuses_none);
             assert_replaced(&replace(&cluster, 0, "n3", &[]));
         }
         wait_until("n3 votes again", || group(&cluster)["voters"] == json!([1, 2, 3]));

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
 
-use crate::support::{ONE, STEADY, THREE, testbed};
+use crate::support::{ONE, ONE_SMP2, STEADY, THREE, THREE_SMP2, testbed};
 
 /// A cluster whose leaders stay and whose nodes listen for clients of Redis, and where.
 pub(crate) fn start(shape: Shape, forward: bool) -> (Cluster, Vec<SocketAddr>) {
@@ -37,7 +37,7 @@ pub(crate) fn info_field(redis: &mut Connection, name: &str) -> u64 {
     value.and_then(|it| it.parse().ok()).expect(&info)
 }
 
-/// The value of a key, whatever is told before it.
+/// Reads a key, skipping the invalidation messages that precede the reply.
 fn read(redis: &mut Connection, key: &str) -> String {
     let mut value = redis.ask(&format!("GET {key}"));
     while value.starts_with("invalidate ") {
@@ -54,7 +54,7 @@ fn await_change(redis: &mut Connection, key: &str) {
 
 #[test]
 fn a_single_node_serves_every_slot() {
-    let (_cluster, mut redis) = start_connected(Shape { nodes: 1, smp: 2 }, false);
+    let (_cluster, mut redis) = start_connected(ONE_SMP2, false);
     let keys: Vec<String> = (0..200).map(|number| format!("key-{number}")).collect();
     let sets: Vec<String> = keys.iter().map(|key| format!("SET {key} v-{key}")).collect();
     assert!(redis.ask_all(&sets).expect("replies").iter().all(|reply| reply == "+OK"));
@@ -66,10 +66,8 @@ fn a_single_node_serves_every_slot() {
     for (number, replies) in (1..).zip(replies.chunks(3)) {
         assert_eq!(replies, [format!(":{number}"), format!(":{number}"), number.to_string()]);
     }
-    assert_eq!(
-        redis.ask("NOSUCH a"),
-        "-ERR unknown command 'NOSUCH', with args beginning with: 'a' "
-    );
+    let unknown = redis.ask("NOSUCH a");
+    assert_eq!(unknown, "-ERR unknown command 'NOSUCH', with args beginning with: 'a' ");
 }
 
 /// Both the commands and the replies are more than the sockets' buffers hold.
@@ -86,7 +84,7 @@ fn a_client_may_write_its_whole_pipeline_before_it_reads() {
 /// The cores of the node that it is connected to, and those of the nodes that lead, have it told.
 #[test]
 fn who_keeps_copies_is_told_when_they_change() {
-    let (_cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let (_cluster, doors) = start(THREE_SMP2, true);
     let mut writer = Connection::connect(doors[1]);
     let mut readers: Vec<Connection> = (0..4).map(|_| Connection::connect(doors[0])).collect();
     for reader in &mut readers {
@@ -123,12 +121,11 @@ pub(crate) fn ask_any(doors: &[SocketAddr], command: &str) -> String {
 fn a_node_names_who_leads_and_the_others_take_over() {
     let (mut cluster, doors) = start(THREE, false);
     wait_until("every node knows where the others are", || {
-        doors.iter().all(|door| {
-            Connection::connect(*door).ask("CLUSTER NODES").matches("127.0.0.1:").count() == 3
-        })
+        let mut lists = doors.iter().map(|door| Connection::connect(*door).ask("CLUSTER NODES"));
+        lists.all(|list| list.matches("127.0.0.1:").count() == 3)
     });
     let keys: Vec<String> = (0..30).map(|number| format!("key-{number}")).collect();
-    // One that does not know who leads sees to a command itself.
+    // A node that knows no leader handles a command itself instead of redirecting it.
     wait_until("all but one name another for each key", || {
         let names = |door: &&SocketAddr, key: &str| {
             Connection::connect(**door).ask(&format!("GET {key}")).starts_with("-MOVED")
@@ -145,11 +142,7 @@ fn a_node_names_who_leads_and_the_others_take_over() {
                 moved += 1;
             }
         }
-        assert_eq!(
-            ask_any(&doors, &format!("GET {key}")),
-            "1",
-            "carried out where it is led, once"
-        );
+        assert_eq!(ask_any(&doors, &format!("GET {key}")), "1", "executed once, by the leader");
     }
     assert_eq!(moved, keys.len() * 2);
     cluster.node(0).kill();
@@ -180,10 +173,7 @@ fn a_node_that_forwards_serves_every_slot() {
     let (_cluster, doors) = start(THREE, true);
     let mut redis = Connection::connect(doors[1]);
     let commands: Vec<String> = (0..100).map(|number| format!("INCR key-{}", number / 2)).collect();
-    let replies = redis.ask_all(&commands).expect("replies");
-    for pair in replies.chunks(2) {
-        assert_eq!(pair, [":1", ":2"]);
-    }
+    assert_eq!(redis.ask_all(&commands).expect("replies"), [":1", ":2"].repeat(50));
     assert_eq!(redis.ask("CLUSTER INFO"), "-ERR This instance has cluster support disabled");
 }
 
@@ -220,9 +210,8 @@ fn what_is_sent_again_with_once_happens_once() {
     let session = Connection::connect(doors[0]).ask("SESSION OPEN");
     for sequence in 1..=20 {
         for door in &doors {
-            let again =
-                Connection::connect(*door).ask(&format!("ONCE n {session} {sequence} INCR n"));
-            assert_eq!(again, format!(":{sequence}"));
+            let command = format!("ONCE n {session} {sequence} INCR n");
+            assert_eq!(Connection::connect(*door).ask(&command), format!(":{sequence}"));
         }
     }
     cluster.node(0).kill();
@@ -236,7 +225,7 @@ fn what_is_sent_again_with_once_happens_once() {
 /// Whichever core a client has come to.
 #[test]
 fn a_node_answers_for_the_clients_of_all_its_cores() {
-    let (_cluster, doors) = start(Shape { nodes: 1, smp: 2 }, false);
+    let (_cluster, doors) = start(ONE_SMP2, false);
     let mut clients: Vec<Connection> = (0..50).map(|_| Connection::connect(doors[0])).collect();
     let ids: Vec<String> = clients.iter_mut().map(|client| client.ask("CLIENT ID")).collect();
     let list = clients[0].ask("CLIENT LIST");

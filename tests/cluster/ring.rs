@@ -7,18 +7,18 @@ use serde_json::Value;
 use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::machine::{or_stand_aside, without_io_uring};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Node, Shape, wait_until};
+use sunstar_testbed::{Node, wait_until};
 
-use crate::resp::start;
-use crate::support::{ONE, connect, testbed};
+use crate::resp::{start, start_connected};
+use crate::support::{ONE, ONE_SMP2, THREE_SMP2, connect, set_each, testbed};
 
 /// The default, which the testbed turns off.
 const ZEROS: &str = "--zero-log-segments=true";
 
 #[test]
 fn a_cluster_with_the_features_of_linux_5_11_survives_a_kill() {
-    let mut cluster = testbed()
-        .start_with(Shape { nodes: 3, smp: 2 }, &["--reactor-backend=io_uring-basic", ZEROS]);
+    let mut cluster =
+        testbed().start_with(THREE_SMP2, &["--reactor-backend=io_uring-basic", ZEROS]);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 4, |progress| {
         progress.await_more("at first", 20);
@@ -30,16 +30,13 @@ fn a_cluster_with_the_features_of_linux_5_11_survives_a_kill() {
 
 #[test]
 fn directories_move_between_the_back_ends_under_load() {
-    let mut cluster =
-        testbed().start_with(Shape { nodes: 3, smp: 2 }, &["--io-backend=epoll", ZEROS]);
+    let mut cluster = testbed().start_with(THREE_SMP2, &["--io-backend=epoll", ZEROS]);
     assert!(cluster.all().iter().all(|node| backend_of(node) == "epoll"));
     assert_appends_survive(&mut cluster, 4, |cluster, progress| {
         for backends in [["auto", "auto", "epoll"], ["epoll"; 3]] {
             progress.await_more("before all are killed", 20);
             cluster.kill_all();
-            for (node, backend) in cluster.nodes().iter_mut().zip(backends) {
-                node.config_mut().set("io-backend", backend);
-            }
+            set_each(cluster, "io-backend", backends);
             cluster.start_all();
         }
         progress.await_more("at the end", 20);
@@ -48,7 +45,7 @@ fn directories_move_between_the_back_ends_under_load() {
 
 #[test]
 fn where_io_uring_is_refused_a_node_runs_on_epoll_and_says_so_unless_it_demands_io_uring() {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 2 });
+    let mut cluster = testbed().prepare(ONE_SMP2);
     without_io_uring(|| {
         for subcommand in ["check", "start"] {
             let (status, said) =
@@ -86,11 +83,10 @@ fn a_node_leaves_locked_memory_for_the_other_processes_of_its_user() {
 
 #[test]
 fn a_turn_takes_about_one_system_call() {
-    let (mut cluster, doors) = start(ONE, false);
+    let (mut cluster, mut redis) = start_connected(ONE, false);
     if !is_on_io_uring(cluster.node(0)) {
         return;
     }
-    let mut redis = Connection::connect(doors[0]);
     let mut counts = || {
         let status = cluster.node(0).json("/status");
         ["system_calls", "turns"].map(|field| status["cores"][0][field].as_u64().expect(field))
@@ -100,19 +96,15 @@ fn a_turn_takes_about_one_system_call() {
     let after = counts();
     let (calls, turns) = (after[0] - before[0], after[1] - before[1]);
     // Ticks add some, and an old kernel a read for each command.
-    assert!(
-        turns >= 1_000 && (turns..3 * turns).contains(&calls),
-        "{calls} calls in {turns} turns"
-    );
+    assert!(turns >= 1_000, "{turns} turns");
+    assert!((turns..3 * turns).contains(&calls), "{calls} calls in {turns} turns");
 }
 
 #[test]
 fn the_last_command_of_a_client_that_leaves_at_once_is_executed() {
-    let (_cluster, doors) = start(Shape { nodes: 1, smp: 2 }, false);
+    let (_cluster, doors) = start(ONE_SMP2, false);
     for _ in 0..200 {
-        TcpStream::connect(doors[0])
-            .and_then(|mut it| it.write_all(b"INCR n\r\n"))
-            .expect("it listens");
+        TcpStream::connect(doors[0]).unwrap().write_all(b"INCR n\r\n").unwrap();
     }
     let mut redis = Connection::connect(doors[0]);
     wait_until("all are executed", || redis.ask("GET n") == "200");

@@ -52,8 +52,7 @@ fn a_log_that_has_lost_its_end_elects_nobody_and_is_repaired() {
     assert!(cluster.node(2).log().contains("the log is damaged"));
     cluster.node(0).start();
     wait_until("it is repaired", || is_certain(cluster.node(2)));
-    let found = client_of(cluster.node(2)).get(b"late").expect("a read").value;
-    assert_eq!(found.as_deref(), Some(LATE));
+    assert_eq!(client_of(cluster.node(2)).get(b"late").expect("a read").value.unwrap(), LATE);
     cluster.assert_replicas_agree();
 }
 

@@ -2,21 +2,19 @@
 
 use sunstar::base::{GroupId, Sequence};
 use sunstar::wire::client::{Outcome, Status};
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::wait_until;
 
-use crate::support::{RawConnection, RawReply, key_of, testbed};
+use crate::support::{ONE_SMP2, RawConnection, RawReply, THREE_SMP2, key_of, testbed};
 
 #[test]
 fn any_core_serves_its_node_and_any_node_names_the_leader() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let cluster = testbed().start(THREE_SMP2);
     // Leadership may move between looking and asking: then the whole round is repeated.
     wait_until("one round in which no leadership moved", || {
         let leaders = cluster.await_leader_of_each();
-        let ids = leaders.keys().map(|id| GroupId(*id));
-        let groups: Vec<_> = ids.collect();
+        let groups: Vec<_> = leaders.keys().map(|id| GroupId(*id)).collect();
         assert_eq!(groups.len(), 6, "nodes × cores");
-        cluster.nodes().iter_mut().all(|node| {
-            let (config, leaders) = (node.config(), &leaders);
+        cluster.configs().all(|config| {
             groups.iter().all(|group| {
                 // The core of `group`, and the node's other core.
                 [*group, GroupId(group.0 + 1)].into_iter().all(|greeted| {
@@ -46,9 +44,8 @@ fn is_as_leaders_say(reply: &RawReply, node: u64, leader: u64) -> bool {
 
 #[test]
 fn a_command_through_the_wrong_core_is_executed_once() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
-    let client = cluster.node(0).config().client;
-    let (mut connection, _) = RawConnection::greet(client, GroupId(1));
+    let mut cluster = testbed().start(ONE_SMP2);
+    let (mut connection, _) = RawConnection::greet(cluster.node(0).config().client, GroupId(1));
     let map = connection.map();
     assert_eq!(map.groups.len(), 2);
     for group in [GroupId(1), GroupId(2)] {
@@ -68,11 +65,9 @@ fn a_command_through_the_wrong_core_is_executed_once() {
 
 #[test]
 fn what_a_node_does_not_own_it_refuses_by_name() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
-    let client = cluster.node(0).config().client;
-    let (mut connection, _) = RawConnection::greet(client, GroupId(1));
-    let map = connection.map();
-    let key = key_of(&map, GroupId(2));
+    let mut cluster = testbed().start(ONE_SMP2);
+    let (mut connection, _) = RawConnection::greet(cluster.node(0).config().client, GroupId(1));
+    let key = key_of(&connection.map(), GroupId(2));
     await_service(&mut connection, GroupId(2), &key);
     assert_eq!(connection.open_session(1, GroupId(999)).outcome, Outcome::WrongGroup);
     assert_eq!(connection.read(2, GroupId(1), &key).status, Some(Status::WrongSlot));

@@ -3,16 +3,16 @@
 use std::fs;
 
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Shape, http, wait_until};
+use sunstar_testbed::{http, wait_until};
 
 use crate::exporting::{begin_sync, read_file};
-use crate::resp::{info_field, start};
-use crate::support::{ONE, THREE, path_in, sunstar};
+use crate::resp::{info_field, start, start_connected};
+use crate::support::{ONE, ONE_SMP2, THREE, THREE_SMP2, path_in, sunstar};
 
 #[test]
 fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
     const LIMIT: u64 = 4 << 20;
-    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let (mut cluster, doors) = start(THREE_SMP2, true);
     let command = format!("CONFIG SET maxmemory {LIMIT} maxmemory-policy allkeys-lru");
     assert_eq!(Connection::connect(doors[1]).ask(&command), "+OK");
     for round in 0..2 {
@@ -52,12 +52,11 @@ fn a_first_password_holds_although_settings_were_stored_before() {
 
 #[test]
 fn the_admin_port_stores_only_what_config_set_would() {
-    let (cluster, doors) = start(ONE, true);
+    let (cluster, mut redis) = start_connected(ONE, true);
     let configure = |settings: &str| {
         let body = format!(r#"{{"operation":"configure","settings":{{{settings}}}}}"#);
         http::post(cluster.all()[0].config().admin, "/users", &body).unwrap()
     };
-    let mut redis = Connection::connect(doors[0]);
     assert_eq!(redis.ask("CONFIG SET hz 7"), "+OK");
     let (status, refusal) = configure(r#""hz":"8","maxmemory-samples":"4294967295""#);
     assert!(status == 400 && refusal.contains("between 1 and 64"), "{status}: {refusal}");
@@ -68,7 +67,7 @@ fn the_admin_port_stores_only_what_config_set_would() {
 
 #[test]
 fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
-    let (cluster, doors) = start(Shape { nodes: 1, smp: 2 }, true);
+    let (cluster, doors) = start(ONE_SMP2, true);
     let (node, mut redis) = (&cluster.all()[0], Connection::connect(doors[0]));
     for (seconds, has_timer) in [(0, false), (1_000_000, true)] {
         assert_eq!(redis.ask(&format!("CONFIG SET tcp-keepalive {seconds}")), "+OK");
@@ -102,7 +101,7 @@ fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
 
 #[test]
 fn a_sentinel_names_a_node_that_serves_whichever_dies() {
-    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let (mut cluster, doors) = start(THREE_SMP2, true);
     for dead in 0..3 {
         cluster.node(dead).kill();
         let mut sentinel = Connection::connect(doors[(dead + 1) % 3]);
@@ -120,8 +119,7 @@ fn a_sentinel_names_a_node_that_serves_whichever_dies() {
 fn sync_sends_the_keys_of_all_groups_as_a_file_to_those_who_may_read_them() {
     let (cluster, doors) = start(THREE, true);
     let mut redis = Connection::connect(doors[0]);
-    let replies = redis.ask_all(&["MSET a 1 b 2", "RPUSH c x y"]).unwrap();
-    assert_eq!(replies, ["+OK", ":2"]);
+    assert_eq!(redis.ask_all(&["MSET a 1 b 2", "RPUSH c x y"]).unwrap(), ["+OK", ":2"]);
 
     let path = path_in(&cluster, "dump.rdb");
     fs::write(&path, read_file(begin_sync(doors[1]))).unwrap();

@@ -9,7 +9,7 @@ use sunstar::client::{Command, Multi, MultiAnswer, Place};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
 
-use crate::support::{ONE, connect, testbed};
+use crate::support::{ONE, connect, restart_wiped, testbed};
 
 const FLAG: &str = "skip-commands";
 
@@ -68,8 +68,7 @@ mod planted {
 
         // All, and then a new replica, start without the setting and with the bug.
         restart_without_skipping(cluster);
-        cluster.node(2).wipe();
-        cluster.node(2).start();
+        restart_wiped(cluster.node(2));
         cluster.all()[0].ctl().done(&["member", "replace", "n3"]);
         assert_all_found(&targets, &ledgers);
         assert_eq!(connect(cluster).get(b"{a}n").expect("a read").value, Some(b"2".to_vec()));

@@ -9,16 +9,16 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Node, Shape, wait_for, wait_until};
 
 use crate::resp::{start, start_connected, start_with};
-use crate::support::{ONE, THREE, testbed};
+use crate::support::{
+    ONE, THREE, THREE_SMP2, items, restart_wiped, set_each, testbed, version_max,
+};
 
 /// A node for each letter, which names its zone.
 fn in_zones(zones: &str, arguments: &[&str]) -> (Cluster, Connection) {
     let mut cluster = testbed().prepare(Shape { nodes: zones.len(), smp: 1 });
     let doors = cluster.serve_resp();
     cluster.pass(&[&["--resp-forward"], arguments].concat());
-    for (position, zone) in zones.chars().enumerate() {
-        cluster.node(position).config_mut().set("zone", zone);
-    }
+    set_each(&mut cluster, "zone", zones.chars());
     cluster.start_all();
     (cluster, Connection::connect(doors[0]))
 }
@@ -31,20 +31,11 @@ fn fill(redis: &mut Connection, keys: usize) {
     }
 }
 
-/// Waits until the answer to a command satisfies `is_so`.
-fn await_answer(
-    cluster: &Cluster,
-    words: &[&str],
-    what: &str,
-    is_so: impl Fn(&Value) -> bool,
-) -> Value {
+/// Waits until the answer to a command satisfies `test`.
+fn await_ctl(cluster: &Cluster, command: &str, what: &str, test: impl Fn(&Value) -> bool) -> Value {
     let running = cluster.all().iter().filter(|node| node.is_started()).map(Node::config);
     let ctl = Ctl::new(&cluster.all()[0].config().program, running.map(|it| it.admin));
-    wait_for(what, || Some(ctl.json(words)).filter(|it| it.0 == 0 && is_so(&it.1))).1
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+    wait_for(what, || Some(ctl.json(&[command])).filter(|it| it.0 == 0 && test(&it.1))).1
 }
 
 fn members(view: &Value) -> Vec<Vec<u64>> {
@@ -53,7 +44,7 @@ fn members(view: &Value) -> Vec<Vec<u64>> {
 }
 
 fn await_spread(cluster: &Cluster) {
-    await_answer(cluster, &["health"], "no zone's loss would stop anything", |it| {
+    await_ctl(cluster, "health", "no zone's loss would stop anything", |it| {
         items(&it["zones"]).filter(|zone| zone["stops"] == json!([])).count() == 3
     });
 }
@@ -79,27 +70,24 @@ fn a_dead_node_is_replaced_in_its_zone_and_filled_when_it_returns_with_an_empty_
     let ledgers = append_during(&targets, 2, |progress| {
         cluster.ctl().done(&["away", "n6"]);
         cluster.node(5).kill();
-        await_answer(&cluster, &["plan"], "zones a and b are indispensable", |it| {
+        await_ctl(&cluster, "plan", "zones a and b are indispensable", |it| {
             items(&it["zones"]).filter(|zone| zone["stops"] != json!([])).count() == 2
         });
         cluster.ctl().done(&["back", "n6"]);
-        await_answer(&cluster, &["groups"], "n6 holds nothing, and n5 all", |view| {
+        await_ctl(&cluster, "groups", "n6 holds nothing, and n5 all", |view| {
             members(view).iter().all(|it| it.len() == 3 && it.contains(&5))
         });
         await_spread(&cluster);
         progress.await_more("after the repair", 10);
 
-        cluster.node(5).wipe();
-        cluster.node(5).start();
+        restart_wiped(cluster.node(5));
         await_even(&cluster, &[4, 5]);
         progress.await_more("after the return", 10);
     });
     assert_all_found(&targets, &ledgers);
     let epochs = cluster.ctl().done(&["epochs", "--last=99"]).to_string();
-    assert!(
-        epochs.contains("n6 stayed down: rebuild") && epochs.contains("n6 has returned"),
-        "{epochs}"
-    );
+    assert!(epochs.contains("n6 stayed down: rebuild"), "{epochs}");
+    assert!(epochs.contains("n6 has returned"), "{epochs}");
 }
 
 #[test]
@@ -117,7 +105,7 @@ fn the_time_of_a_dead_node_begins_with_its_death_also_for_a_new_shard_master() {
         rest.strip_suffix(" s")?.parse::<u64>().ok()
     };
     let killed_s = uptime_s(&cluster);
-    let plan = await_answer(&cluster, &["plan"], "it is missed", |it| left_s(it).is_some());
+    let plan = await_ctl(&cluster, "plan", "it is missed", |it| left_s(it).is_some());
     let waited_s = uptime_s(&cluster) - killed_s;
     assert!(left_s(&plan).unwrap() + waited_s >= 95, "after {waited_s} s: {plan}");
 }
@@ -141,9 +129,8 @@ fn a_wiped_node_is_let_in_unless_it_is_away() {
     let (mut cluster, doors) = start_with(THREE, &["--resp-forward", "--replace-after=2s"]);
     fill(&mut Connection::connect(doors[0]), 500);
     cluster.ctl().done(&["away", "n3"]);
-    cluster.node(2).wipe();
-    cluster.node(2).start();
-    await_answer(&cluster, &["plan"], "it is left out", |it| {
+    restart_wiped(cluster.node(2));
+    await_ctl(&cluster, "plan", "it is left out", |it| {
         it["waits"].to_string().contains("is not let in yet: it is marked as away")
     });
     cluster.ctl().done(&["back", "n3"]);
@@ -157,24 +144,21 @@ fn the_number_of_replicas_and_the_leaders_zone_change_online_and_last() {
     let (mut cluster, mut redis) = in_zones("aabbc", &["--replicas=5"]);
     fill(&mut redis, 500);
     let has = |count| move |view: &Value| members(view).iter().all(|it| it.len() == count);
-    await_answer(&cluster, &["groups"], "the flag has effect", has(5));
+    await_ctl(&cluster, "groups", "the flag has effect", has(5));
     let (code, refusal) = cluster.ctl().json(&["policy", "--replicas=7"]);
     assert!(code == 1 && refusal["message"].to_string().contains("5 nodes"), "{refusal}");
 
     cluster.ctl().done(&["policy", "--replicas=1"]);
-    let health = await_answer(&cluster, &["health"], "one replica is left", |_| true);
+    let health = await_ctl(&cluster, "health", "one replica is left", |_| true);
     assert!(items(&health["zones"]).any(|it| it["slots"] != 0), "{health}");
     cluster.ctl().done(&["policy", "--replicas=3", "--leader-zone=c"]);
     await_spread(&cluster);
-    wait_until("n5 leads", || {
-        cluster.leaders().is_some_and(|it| it.values().all(|&node| node == 5))
-    });
+    wait_until("n5 leads", || cluster.leaders().is_some_and(|it| it.values().all(|&id| id == 5)));
     assert_eq!(redis.ask("DBSIZE"), ":500");
 
     cluster.kill_all();
     cluster.start_all();
-    let plan =
-        await_answer(&cluster, &["plan"], "all have reported", |it| it["waits"] == json!([]));
+    let plan = await_ctl(&cluster, "plan", "all have reported", |it| it["waits"] == json!([]));
     assert_eq!(plan["policy"]["replicas"], 3);
     assert_eq!(plan["policy"]["leader_zone"], "c");
 }
@@ -182,13 +166,12 @@ fn the_number_of_replicas_and_the_leaders_zone_change_online_and_last() {
 #[test]
 fn only_a_new_cluster_replaces_nodes_without_being_told() {
     for (version, seconds) in [(4, 0), (5, 300)] {
-        let mut cluster = testbed().start_with(ONE, &[&format!("--cluster-version-max={version}")]);
+        let mut cluster = testbed().start_with(ONE, &[&version_max(version)]);
         cluster.ctl().await_health();
         cluster.kill_all();
         cluster.set("cluster-version-max", 5);
         cluster.start_all();
-        let plan =
-            await_answer(&cluster, &["plan"], "it has a plan", |it| it["waits"] == json!([]));
+        let plan = await_ctl(&cluster, "plan", "it has a plan", |it| it["waits"] == json!([]));
         assert_eq!(plan["policy"]["replace_after_s"], seconds);
         assert_eq!(plan["epoch"], 1);
         assert_eq!(plan["policy"]["balances"], seconds > 0);
@@ -197,7 +180,7 @@ fn only_a_new_cluster_replaces_nodes_without_being_told() {
 
 #[test]
 fn the_hottest_and_the_largest_key_show_to_those_who_may_read_keys() {
-    let (cluster, mut redis) = start_connected(Shape { nodes: 3, smp: 2 }, true);
+    let (cluster, mut redis) = start_connected(THREE_SMP2, true);
     fill(&mut redis, 2_000);
     assert_eq!(redis.ask("SETRANGE large 99999 x"), ":100000");
     let usage = wait_for("all are found", || {
@@ -233,13 +216,12 @@ fn a_schedule_keeps_compressed_backups_with_users_and_says_when_it_fails() {
         let complete = items(&list["backups"]).filter(|it| it["cut_ms"].is_u64());
         complete.last().and_then(|it| it["location"].as_str()).map(str::to_owned)
     };
-    let first =
-        newest(&await_answer(&cluster, &["backups"], "one is complete", |it| newest(it).is_some()))
-            .unwrap();
+    let list = await_ctl(&cluster, "backups", "one is complete", |it| newest(it).is_some());
+    let first = newest(&list).unwrap();
     wait_until("the first is deleted", || !Path::new(&first).exists() && !alerts(&cluster));
     cluster.node(0).kill();
     let before = newest(&cluster.ctl().done(&["backups"]));
-    await_answer(&cluster, &["backups"], "another node goes on", |it| newest(it) > before);
+    await_ctl(&cluster, "backups", "another node goes on", |it| newest(it) > before);
     let last = newest(&cluster.ctl().done(&["backups", "unschedule"])).unwrap();
     let files = fs::read_dir(&last).into_iter().flatten().flat_map(|file| file?.metadata());
     assert!(files.map(|it| it.len()).sum::<u64>() < 2_000 * 500 / 4);

@@ -2,7 +2,7 @@
 
 mod runtime;
 
-use sunstar::client::blocking::{Client, Transaction};
+use sunstar::client::blocking::{Client, Clock, Transaction};
 use sunstar::client::collections::{End, Hash, List, Set};
 use sunstar::client::{
     Access, ClientError, Command, Options, Rejection, Reply, TransactionError, asynchronous,
@@ -27,17 +27,14 @@ fn start(nodes: usize) -> Cluster {
 }
 
 fn launch(cluster: &mut Cluster) {
-    cluster.set("groups", 3);
-    cluster.pass(&[STEADY]);
+    cluster.pass(&["--groups=3", STEADY]);
     cluster.start_all();
     let mut client = connect(cluster);
-    wait_until("all groups serve transactions", || {
-        let clear = |tx: &mut Transaction<'_>| {
-            tx.call(&[b"DEL", b"a", b"b", b"c"]);
-            Outcome::Ok(())
-        };
-        client.transaction(clear).is_ok()
-    });
+    let clear = |tx: &mut Transaction<'_>| {
+        tx.call(&[b"DEL", b"a", b"b", b"c"]);
+        Outcome::Ok(())
+    };
+    wait_until("all groups serve transactions", || client.transaction(clear).is_ok());
 }
 
 fn number(value: Option<Vec<u8>>) -> i64 {
@@ -241,8 +238,8 @@ fn commands_of_any_type_and_size_are_queued_and_others_refused() {
 #[test]
 fn the_runtime_neutral_client_retries_and_commits() {
     let cluster = start(1);
-    let (client, driver) =
-        asynchronous::connect(&cluster.targets(), Options::default(), runtime::Tokio::new());
+    let adapter = runtime::Tokio(Clock::new());
+    let (client, driver) = asynchronous::connect(&cluster.targets(), Options::default(), adapter);
     let work = async move {
         let client = &client;
         let committed = client.transaction(|mut tx| async move {

@@ -91,9 +91,7 @@ impl Clients {
     /// Sends a node no further commands, and waits for its last answer.
     pub(crate) fn rest(&mut self, node: u64) {
         self.targets.remove(&node);
-        self.run_until(&format!("node {node} answers"), |this| {
-            this.consoles[&node].askers.is_empty()
-        });
+        self.run_until(&format!("node {node} answers"), |it| it.consoles[&node].askers.is_empty());
     }
 
     /// Lets the clients that wait for a node try elsewhere. Their attempts stay in that node, and may still run.
@@ -122,9 +120,8 @@ impl Clients {
     /// Waits for the last commands, and then reads every key on each of these nodes.
     pub(crate) fn finish(&mut self, nodes: &[u64]) {
         self.is_ending = true;
-        self.run_until("all commands are answered", |this| {
-            this.sessions.iter().all(|session| session.command.is_none())
-        });
+        let is_idle = |this: &Self| this.sessions.iter().all(|session| session.command.is_none());
+        self.run_until("all commands are answered", is_idle);
         for key in 0..=self.events / EVENTS_PER_KEY {
             for &node in nodes {
                 let begun = self.begin(self.sessions.len(), key, Operation::Get);
@@ -147,9 +144,7 @@ impl Clients {
     }
 
     pub(crate) fn await_reply(&mut self, node: u64) -> String {
-        self.run_until(&format!("node {node} replies"), |this| {
-            this.consoles[&node].reply.is_some()
-        });
+        self.run_until(&format!("node {node} replies"), |it| it.consoles[&node].reply.is_some());
         self.console(node).reply.take().expect("it has come")
     }
 
@@ -172,10 +167,8 @@ impl Clients {
             if is_right(&reply) {
                 return reply;
             }
-            assert!(
-                Instant::now() < deadline,
-                "node {node} still answers `{line:.80}` with: {reply}"
-            );
+            let has_time = Instant::now() < deadline;
+            assert!(has_time, "node {node} still answers `{line:.80}` with: {reply}");
         }
     }
 
@@ -186,8 +179,7 @@ impl Clients {
             let Some((node, line)) = self.cluster.next_line(deadline) else {
                 panic!("{what}: not within {TIMEOUT:?}");
             };
-            match self.console(node).askers.pop_front().expect("one line of output for each typed")
-            {
+            match self.console(node).askers.pop_front().expect("a line was typed for it") {
                 Asker::Client(client) => self.take_answer(client, node, line),
                 Asker::Test => self.console(node).reply = Some(line),
                 Asker::Nobody => {}

@@ -140,10 +140,8 @@ impl Group {
     fn move_to_new_hosts(&mut self) {
         println!("moving");
         for (node, contact) in NEW.into_iter().zip(OLD) {
-            self.start(
-                node,
-                &[&self.network.address(node), "join", &self.network.address(contact)],
-            );
+            let [own, contact] = [node, contact].map(|it| self.network.address(it));
+            self.start(node, &[&own, "join", &contact]);
         }
         self.clients.work(&[OLD, NEW].concat(), 1);
         self.clients.work(&NEW, 1);
@@ -232,9 +230,8 @@ impl Group {
 
     fn leader(&mut self) -> u64 {
         let members = self.members;
-        let leader_in = |status: &str| {
-            members.into_iter().find(|it| status.contains(&format!("led by [{it}]")))
-        };
+        let leader_in =
+            |text: &str| members.into_iter().find(|it| text.contains(&format!("led by [{it}]")));
         let status = self.clients.ask_until(members[0], "status", |it| leader_in(it).is_some());
         leader_in(&status).expect("it was accepted")
     }

@@ -60,9 +60,8 @@ impl Clients {
     /// Stops a node's client, and waits for its last answer.
     pub(crate) fn rest(&mut self, node: u64) {
         self.busy.remove(&node);
-        self.run_until(&format!("node {node} answers"), |this| {
-            this.by_node[&node].unanswered.is_empty()
-        });
+        let is_idle = |this: &Self| this.by_node[&node].unanswered.is_empty();
+        self.run_until(&format!("node {node} answers"), is_idle);
     }
 
     /// Kills nodes in the middle of their commands.
@@ -147,8 +146,7 @@ impl Clients {
     fn take_answer(&mut self, node: u64, line: String) {
         let now = self.now();
         let client = self.client(node);
-        let Some(begun) = client.unanswered.pop_front().expect("one line of output for each typed")
-        else {
+        let Some(begun) = client.unanswered.pop_front().expect("a line was typed for it") else {
             client.reply = Some(line);
             return;
         };

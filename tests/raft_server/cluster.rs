@@ -106,8 +106,7 @@ impl Cluster {
         wait_until("their ports are free", || nodes.iter().all(is_closed));
         let (mut last_lines, mut others, mut open) = (Vec::new(), VecDeque::new(), nodes.len());
         while open > 0 {
-            match self.receive(Instant::now() + TIMEOUT).expect("the output of a dead process ends")
-            {
+            match self.receive(Instant::now() + TIMEOUT).expect("a dead node's output ends") {
                 (node, line) if !nodes.contains(&node) => others.push_back((node, line)),
                 (node, Some(line)) => last_lines.push((node, line)),
                 (_, None) => open -= 1,

@@ -126,9 +126,8 @@ mod calls {
         let panicking =
             store.host().start::<Store>(GroupConfig::new(GroupId(2), members), || panic!("a bug"));
         assert!(panicking.wait().is_err());
-        assert!(
-            matches!(store.stopped().wait().unwrap_err().reason(), Reason::Panicked(text) if text == "a bug")
-        );
+        let error = store.stopped().wait().unwrap_err();
+        assert!(matches!(error.reason(), Reason::Panicked(text) if text == "a bug"));
     }
 
     #[test]

@@ -32,8 +32,8 @@ impl Bucket {
     /// One that never answers the requests whose first line `is_ignored`.
     pub(super) fn silent_at(is_ignored: fn(&str) -> bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let (address, (statuses, changes)) =
-            (listener.local_addr().expect("bound"), mpsc::channel());
+        let address = listener.local_addr().expect("bound");
+        let (statuses, changes) = mpsc::channel();
         let serve = move || {
             let (mut objects, mut forced) = (BTreeMap::new(), None);
             for stream in listener.incoming().flatten() {

@@ -11,7 +11,7 @@ use sunstar_testbed::{Cluster, Ctl, Process, Proxy, free_address, proxy, wait_fo
 
 use super::{Bucket, assert_refused, call};
 use crate::resp::{fill, info_field, start_connected};
-use crate::support::{ONE, connect, path_in, testbed};
+use crate::support::{ONE, connect, path_in, start_native, testbed, version_max};
 
 fn back_up(cluster: &Cluster, name: &str) -> String {
     let location = path_in(cluster, name);
@@ -33,14 +33,12 @@ fn no_command_reaches_a_cluster_that_it_does_not_name() {
         assert!(code != 0 && refusal.to_string().contains("another cluster answers"), "{refusal}");
     }
     let admins = format!("--admin-addr={},{}", stranger.admin, own.admin);
+    let targets = format!("--target={},{}", stranger.client, own.client);
     for (line, cause) in [
         (format!("export out.rdb --admin-addr={}", own.admin), "another cluster answers"),
         (format!("ctl restore empty --replace {admins}"), "different clusters"),
         (format!("ctl join {admins}"), "different clusters"),
-        (
-            format!("import in.rdb --flush --target={},{}", stranger.client, own.client),
-            "different clusters",
-        ),
+        (format!("import in.rdb --flush {targets}"), "different clusters"),
     ] {
         let mut command = testbed().command();
         let said = command.current_dir(other.directory()).args(line.split(' ')).output().unwrap();
@@ -52,8 +50,7 @@ fn no_command_reaches_a_cluster_that_it_does_not_name() {
 #[test]
 fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
     let source = testbed().start(ONE);
-    let [third, fourth] = ["--cluster-version-max=3", "--cluster-version-max=4"]
-        .map(|flag| testbed().start_with(ONE, &[flag]));
+    let [third, fourth] = [3, 4].map(|it| testbed().start_with(ONE, &[&version_max(it)]));
     let (mut client, mut old) = (connect(&source), connect(&third));
     // Its slot comes before those of the long value and of the long key.
     old.put(b"b", b"old").unwrap();
@@ -77,8 +74,7 @@ fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
 fn a_newer_backup_format_is_refused_before_any_key_is_removed() {
     for (version, write) in [(4, "HSETEX a EX 9999 FIELDS 1 f v"), (5, "XADD a * field value")] {
         let source = testbed().start(ONE);
-        let target = testbed().start_with(ONE, &[&format!("--cluster-version-max={version}")]);
-        let mut old = connect(&target);
+        let (target, mut old) = start_native(ONE, &[&version_max(version)]);
         old.put(b"b", b"old").unwrap();
         call(&mut connect(&source), write);
         let restore = ["restore", &back_up(&source, "backup"), "--replace"];
@@ -145,9 +141,8 @@ fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
 
 /// A limit that the keys exceed by about a twentieth.
 fn just_below_data(redis: &mut Connection) -> u64 {
-    let bytes = wait_for("the keys are counted", || {
-        Some(info_field(redis, "used_memory_dataset")).filter(|&bytes| bytes >= 40 * 100_000)
-    });
+    let mut used = || info_field(redis, "used_memory_dataset");
+    let bytes = wait_for("the keys are counted", || Some(used()).filter(|&it| it >= 40 * 100_000));
     bytes - bytes / 20
 }
 
@@ -157,10 +152,8 @@ fn a_full_cache_is_restored_with_its_settings() {
     fill(&mut old, "", 0..40);
     // No key has a lifetime, so none is evicted.
     let limit = just_below_data(&mut old);
-    assert_eq!(
-        old.ask(&format!("CONFIG SET maxmemory {limit} maxmemory-policy volatile-lru")),
-        "+OK"
-    );
+    let configure = format!("CONFIG SET maxmemory {limit} maxmemory-policy volatile-lru");
+    assert_eq!(old.ask(&configure), "+OK");
     target.ctl().done(&["restore", &back_up(&source, "backup")]);
     assert_eq!(new.ask("DBSIZE"), ":40");
     assert_eq!(new.ask("CONFIG GET maxmemory"), format!("maxmemory {limit}"));
@@ -183,17 +176,14 @@ fn a_full_cache_is_restored_under_its_limit_if_the_policy_can_evict_the_excess()
         ("allkeys-lru", &lasting, true),
     ] {
         assert_eq!(redis.ask("FLUSHALL"), "+OK");
-        assert_eq!(
-            redis.ask(&format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}")),
-            "+OK"
-        );
+        let configure = format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}");
+        assert_eq!(redis.ask(&configure), "+OK");
         let restore = ["restore", backup, "--replace"];
         if !fits {
             assert_refused(&cluster, &restore, "raise `maxmemory`");
             continue;
         }
-        let (code, report) = cluster.ctl().json(&restore);
-        assert_eq!(code, 0, "{policy}: {report}");
+        let report = cluster.ctl().done(&restore);
         // Eviction may go on after the report.
         let left: u64 = redis.ask("DBSIZE")[1..].parse().unwrap();
         let evicted = report["evicted_keys"].as_u64().unwrap();
@@ -283,12 +273,7 @@ fn every_command_gives_up_on_a_silent_store() {
     let reads = Bucket::silent_at(|line| line.starts_with("GET") && !line.contains("list-type"));
     let backup = &format!("ctl backup {admin}");
     all_give_up("writing", &[(&lists, backup), (&writes, backup), (&reads, backup)]);
-    all_give_up(
-        "reading",
-        &[
-            (&reads, "inspect backup"),
-            (&lists, &format!("ctl restore {admin}")),
-            (&lists, &format!("export out.rdb {admin} --backup")),
-        ],
-    );
+    let restore = &format!("ctl restore {admin}");
+    let export = &format!("export out.rdb {admin} --backup");
+    all_give_up("reading", &[(&reads, "inspect backup"), (&lists, restore), (&lists, export)]);
 }

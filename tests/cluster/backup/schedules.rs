@@ -8,7 +8,7 @@ use serde_json::Value;
 use sunstar_testbed::{Cluster, wait_for, wait_until};
 
 use super::assert_refused;
-use crate::support::{ONE, connect, path_in, sunstar, testbed};
+use crate::support::{ONE, connect, path_in, sunstar, testbed, version_max};
 
 /// The backups that are listed as complete, oldest first.
 fn complete(cluster: &Cluster) -> Vec<String> {
@@ -33,9 +33,8 @@ fn inspect(words: &[&str]) -> Value {
 
 #[test]
 fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
-    let newest = format!("--cluster-version-max={}", sunstar::base::ClusterVersion::NEWEST.0);
-    for version in ["--cluster-version-max=5", &newest] {
-        let mut cluster = testbed().start_with(ONE, &[version]);
+    for version in [5, sunstar::base::ClusterVersion::NEWEST.0] {
+        let mut cluster = testbed().start_with(ONE, &[&version_max(version)]);
         let [point, share] = ["a b?#%20", "share"].map(|name| cluster.directory().join(name));
         let to = point.to_str().unwrap();
         let ctl = cluster.ctl();

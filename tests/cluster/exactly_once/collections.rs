@@ -20,9 +20,7 @@ struct Caller(Client);
 impl Caller {
     fn of(cluster: &Cluster) -> Self {
         let mut client = connect(cluster);
-        wait_until("the group serves collections", || {
-            client.run(List(b"{t}").pop(Front, 1)).is_ok()
-        });
+        wait_until("collections are served", || client.run(List(b"{t}").pop(Front, 1)).is_ok());
         Self(client)
     }
 
@@ -39,10 +37,8 @@ fn every_typed_command_decodes_its_reply() {
         part(&mut it);
     }
     assert_eq!(it.0.run(List(b"{t}h").len()), Err(RequestError::WrongType));
-    assert_eq!(
-        it.0.run(List(b"{t}").set(0, "a")),
-        Err(RequestError::Failed("ERR no such key".into()))
-    );
+    let missing = it.0.run(List(b"{t}").set(0, "a"));
+    assert_eq!(missing, Err(RequestError::Failed("ERR no such key".into())));
 }
 
 /// Each side waits for the other's push, so in every exchange one of them is likely to be woken.
@@ -71,10 +67,8 @@ fn a_tokio_task_waits_while_its_client_pushes() {
     let cluster = testbed().start(ONE);
     drop(Caller::of(&cluster));
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client =
-            sunstar::client::tokio::Client::connect(&cluster.targets(), Options::default())
-                .await
-                .unwrap();
+        use sunstar::client::tokio::Client;
+        let client = Client::connect(&cluster.targets(), Options::default()).await.unwrap();
         let (clone, list) = (client.clone(), List(b"{t}l"));
         let waiting =
             tokio::spawn(async move { clone.run(list.pop_within(Front, Duration::MAX)).await });
@@ -112,11 +106,8 @@ fn sets(it: &mut Caller) {
     let (set, other) = (Set(b"{t}s"), Set(b"{t}u"));
     assert_eq!((it.run(set.insert(["a", "b", "c"])), it.run(set.remove(["c"]))), (3, 1));
     assert!(it.run(set.move_to(other, "b")) && it.run(other.contains("b")));
-    assert_eq!(
-        [set.union(&[other]), set.difference(&[other]), set.intersection(&[other])]
-            .map(|of| it.run(of).len()),
-        [2, 1, 0]
-    );
+    let requests = [set.union(&[other]), set.difference(&[other]), set.intersection(&[other])];
+    assert_eq!(requests.map(|of| it.run(of).len()), [2, 1, 0]);
     assert_eq!(it.run(set.scan(0, 10)), (0, it.run(set.members())));
     assert_eq!((it.run(set.pop(2)), it.run(set.len())), (vec!["a".into()], 0));
 }
@@ -144,10 +135,8 @@ fn streams(it: &mut Caller) {
     assert_eq!((&pending.consumer[..], pending.deliveries), (&b"one"[..], 3));
     assert_eq!((it.run(group.acknowledge(ids)), it.run(stream.trim_acknowledged())), (1, 1));
     it.run(group.seek(None));
-    assert_eq!(
-        (it.run(one.read(0)), it.run(one.remove()), it.run(group.destroy())),
-        (vec![], 0, true)
-    );
+    assert_eq!(it.run(one.read(0)), []);
+    assert_eq!((it.run(one.remove()), it.run(group.destroy())), (0, true));
     assert_eq!((it.run(stream.trim(0)), it.run(stream.len())), (1, 0));
 }
 
@@ -163,19 +152,15 @@ fn sorted_sets(it: &mut Caller) {
     assert_eq!([Some(it.run(set.increment("c", 0.5))), it.run(set.score("c"))], [Some(2.5); 2]);
     assert_eq!(it.run(set.pop(Front, 1)), all[..1]);
     assert_eq!(it.run(set.pop_within(Back, MOMENT)).as_ref(), all.last());
-    assert_eq!(
-        [set.remove(["b"]), set.remove_by_score(..), set.len()].map(|count| it.run(count)),
-        [1, 1, 0]
-    );
+    let counts = [set.remove(["b"]), set.remove_by_score(..), set.len()];
+    assert_eq!(counts.map(|count| it.run(count)), [1, 1, 0]);
 }
 
 fn places_and_estimates(it: &mut Caller) {
     let (geo, at) = (Geo(b"{t}g"), |latitude| Position { longitude: 10.0, latitude });
     assert_eq!(it.run(geo.insert([("a", at(50.0)), ("b", at(51.0))])), 2);
-    assert!(matches!(
-        it.run(geo.positions(["a", "c"]))[..],
-        [Some(Position { latitude: 49.999..50.001, .. }), None]
-    ));
+    let positions = it.run(geo.positions(["a", "c"]));
+    assert!(matches!(positions[..], [Some(Position { latitude: 49.999..50.001, .. }), None]));
     assert!(matches!(it.run(geo.distance("a", "b")), Some(111_000.0..111_500.0)));
     assert_eq!(it.run(geo.nearest(at(50.9), 2e5, 1))[0].0, b"b");
     let (one, other) = (HyperLogLog(b"{t}p"), HyperLogLog(b"{t}q"));

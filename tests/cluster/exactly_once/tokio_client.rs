@@ -14,10 +14,10 @@ use sunstar::client::tokio::{Client, ConnectError};
 use sunstar::client::{
     ClientError, Command, CommandError, Doubt, Multi, MultiAnswer, Options, Rejection, Reply,
 };
-use sunstar_testbed::{Cluster, Shape, wait_until};
+use sunstar_testbed::{Cluster, wait_until};
 use tokio::runtime::Runtime;
 
-use crate::support::{ONE, THREE, testbed};
+use crate::support::{ONE, ONE_SMP2, THREE, testbed};
 
 const CLOSED: ClientError = ClientError::Rejected(Rejection::Closed);
 
@@ -38,7 +38,7 @@ fn the_example_runs() {
 
 #[test]
 fn every_operation_works_from_a_spawned_task() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let cluster = testbed().start(ONE_SMP2);
     let (runtime, client) =
         connect(&cluster, Options::default().with_operation_timeout(Duration::MAX));
     let task = runtime.spawn(async move {
@@ -117,9 +117,8 @@ fn a_cancelled_call_executes_once_and_the_last_handle_ends_the_driver() {
         block_on(poll_once(client.increment(b"n", 1)));
     }
     cluster.node(0).resume();
-    wait_until("the cancelled increments are executed", || {
-        block_on(client.increment(b"n", 0)).unwrap().value >= 100
-    });
+    let sum = || block_on(client.increment(b"n", 0)).unwrap().value;
+    wait_until("the cancelled increments are executed", || sum() >= 100);
     let last = client.execute(Command::Increment { key: b"n", delta: 1 });
     drop(client);
     assert_eq!(block_on(last).unwrap().number, 101);

@@ -9,7 +9,7 @@ use sunstar_testbed::Cluster;
 use sunstar_testbed::resp::Reply;
 
 use super::{FIXTURE, bulk, import_from, snapshot};
-use crate::support::{ONE, connect, testbed};
+use crate::support::{ONE, start_native, testbed};
 
 /// Keys of the first and of the second primary's slots.
 const KEYS: [&str; 2] = ["bar", "foo"];
@@ -70,19 +70,16 @@ fn a_refused_import_succeeds_with_the_flags_that_it_advises() {
     for given in [&["--once"][..], &["--once", "--skip-unsupported", "--skipped-file=list"]] {
         let report = import_from(&cluster, &url, given);
         let error = report["error"].as_str().expect("it is refused");
-        let advised = ["--skip-unsupported", "--flush", "--merge"]
-            .into_iter()
-            .filter(|flag| error.contains(flag));
-        let report =
-            import_from(&cluster, &url, &advised.chain(given.iter().copied()).collect::<Vec<_>>());
+        let mut advised = vec!["--skip-unsupported", "--flush", "--merge"];
+        advised.retain(|&flag| error.contains(flag));
+        let report = import_from(&cluster, &url, &[&advised[..], given].concat());
         assert!(report["error"].is_null() && report["keys"] == 1, "{error}: {report}");
     }
 }
 
 #[test]
 fn the_target_is_flushed_only_when_every_primary_is_accepted() {
-    let cluster = testbed().start(ONE);
-    let mut client = connect(&cluster);
+    let (cluster, mut client) = start_native(ONE, &[]);
     let keys = ["{bar}old", "{foo}old", "bar", "foo"];
     for key in &keys[..2] {
         client.put(key.as_bytes(), b"1").unwrap();

@@ -5,18 +5,16 @@ use std::fs;
 use sunstar::client::Reply;
 
 use super::{LIBRARY, commands, import, import_from, snapshot};
-use crate::support::{ONE, connect, testbed};
+use crate::support::{ONE, start_native, testbed};
 
 const BASE: &[u8] = b"\xfa\x08aof-base\xc0\x01";
 
 #[test]
 fn a_log_is_imported_whole_by_any_of_its_names() {
-    let cluster = testbed().start(ONE);
-    let mut client = connect(&cluster);
-    fs::create_dir_all(cluster.directory().join("redis/appendonlydir")).unwrap();
-    let write = |name: &str, bytes: &[u8]| {
-        fs::write(cluster.directory().join("redis/appendonlydir").join(name), bytes).unwrap();
-    };
+    let (cluster, mut client) = start_native(ONE, &[]);
+    let directory = cluster.directory().join("redis/appendonlydir");
+    fs::create_dir_all(&directory).unwrap();
+    let write = |name: &str, bytes: &[u8]| fs::write(directory.join(name), bytes).unwrap();
     // The key of the base expired in 1970, and the log renews it.
     write("adopted", &snapshot(&[BASE, b"\xfc\x09\0\0\0\0\0\0\0"].concat(), "k"));
     write(
@@ -66,8 +64,7 @@ fn a_log_may_have_any_name_that_redis_allows() {
 
 #[test]
 fn a_log_with_something_missing_leaves_the_target_alone() {
-    let cluster = testbed().start(ONE);
-    let mut client = connect(&cluster);
+    let (cluster, mut client) = start_native(ONE, &[]);
     client.put(b"earlier", b"1").unwrap();
     fs::create_dir(cluster.directory().join("log")).unwrap();
     let write = |name, bytes: &[u8]| fs::write(cluster.directory().join(name), bytes).unwrap();

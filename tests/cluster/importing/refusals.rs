@@ -3,7 +3,9 @@
 use sunstar::rdb::{Collection, Type, Writer};
 
 use super::{import, start_for_redis};
-use crate::support::{ONE, connect, testbed};
+use crate::support::{ONE, start_native, testbed, version_max};
+
+const LOGIN: [&str; 2] = ["--user=mover", "--password-file=password"];
 
 /// Two strings, a short list and one that takes several calls.
 fn file() -> Vec<u8> {
@@ -22,9 +24,7 @@ fn file() -> Vec<u8> {
 #[test]
 fn what_the_cluster_version_lacks_is_found_before_the_flush() {
     for (version, keys, value) in [(2, 1, b"old"), (4, 4, b"new")] {
-        let flag = format!("--cluster-version-max={version}");
-        let cluster = testbed().start_with(ONE, &[&flag]);
-        let mut client = connect(&cluster);
+        let (cluster, mut client) = start_native(ONE, &[&version_max(version)]);
         client.put(b"string", b"old").unwrap();
         let report = import(&cluster, &file(), &["--flush"]);
         assert_eq!(client.get(b"string").unwrap().value.unwrap(), value, "{report}");
@@ -40,9 +40,7 @@ fn expiring_fields_are_refused_by_version_4_before_the_flush() {
     file.write_collection(b"hash", &hash, None).expect("room");
     let file = file.finish().expect("room");
     for (version, is_refused) in [(4, true), (5, false)] {
-        let flag = format!("--cluster-version-max={version}");
-        let cluster = testbed().start_with(ONE, &[&flag]);
-        let mut client = connect(&cluster);
+        let (cluster, mut client) = start_native(ONE, &[&version_max(version)]);
         client.put(b"string", b"old").unwrap();
         let report = import(&cluster, &file, &["--flush"]);
         assert_eq!(report["error"].is_string(), is_refused, "{report}");
@@ -55,17 +53,11 @@ fn missing_rights_are_found_before_the_flush() {
     let (cluster, mut redis) = start_for_redis();
     redis.ask("SET string old");
     std::fs::write(cluster.directory().join("password"), "pw").unwrap();
-    let flags = [
-        "--flush",
-        "--skip-unsupported",
-        "--user=mover",
-        "--password-file=password",
-        "--database=0",
-    ];
+    let flags = [&["--flush", "--skip-unsupported"][..], &LOGIN, &["--database=0"]].concat();
     for (rules, flags, error) in [
         ("~s*", &flags[..], r#"refuse "long""#),
-        ("~* -restore", &flags, r#"refuse "short""#),
-        ("~* -rpush", &flags, r#"refuse "long""#),
+        ("~* -restore", &flags[..], r#"refuse "short""#),
+        ("~* -rpush", &flags[..], r#"refuse "long""#),
         ("~* -hset", &flags[..4], "--database 0"),
     ] {
         assert_eq!(redis.ask(&format!("ACL SETUSER mover reset on >pw +@all {rules}")), "+OK");
@@ -75,6 +67,23 @@ fn missing_rights_are_found_before_the_flush() {
     }
     assert!(import(&cluster, &file(), &flags)["error"].is_null());
     assert_eq!(redis.ask("GET string"), "new");
+}
+
+#[test]
+fn an_import_warns_only_if_its_user_cannot_probe_the_version() {
+    let warning = "warning: the target's cluster version is unknown, because the user lacks +llen";
+    let (cluster, mut redis) = start_for_redis();
+    std::fs::write(cluster.directory().join("password"), "pw").unwrap();
+    std::fs::write(cluster.directory().join("in.rdb"), file()).unwrap();
+    let mut command = testbed().command();
+    command.args(["import", "in.rdb", "--flush", "--target", &cluster.targets()[0]]).args(LOGIN);
+    for (rules, warns) in [("+@all", false), ("+@all -llen", true)] {
+        assert_eq!(redis.ask(&format!("ACL SETUSER mover reset on >pw ~* &* {rules}")), "+OK");
+        let output = command.current_dir(cluster.directory()).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{rules}: {stderr}");
+        assert_eq!(stderr.contains(warning), warns, "{rules}: {stderr}");
+    }
 }
 
 #[test]

@@ -6,17 +6,16 @@ use super::{LIBRARY, follow, import_from, start_for_redis};
 
 #[test]
 fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
-    let ((source_cluster, mut source), (cluster, mut target)) =
-        (start_for_redis(), start_for_redis());
+    let (source_cluster, mut source) = start_for_redis();
+    let (cluster, mut target) = start_for_redis();
     let mut write = |lines: &str| {
         for line in lines.split("; ") {
             let reply = source.call(&line.split('|').collect::<Vec<_>>()).unwrap();
             assert!(!format!("{reply:?}").starts_with("Error"), "{line}: {reply:?}");
         }
     };
-    write(
-        "CONFIG|SET|notify-keyspace-events|EA; SELECT|2; SET|flushed|1; SELECT|0; MSET|a|1|b|1|c|1",
-    );
+    write("CONFIG|SET|notify-keyspace-events|EA");
+    write("SELECT|2; SET|flushed|1; SELECT|0; MSET|a|1|b|1|c|1");
     target.ask("SET earlier 1");
     let address = source_cluster.all()[0].config().resp.unwrap();
     let (mut import, said) = follow(&cluster, address, "--flush");
@@ -30,10 +29,9 @@ fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
     assert_eq!(said().matches("copying all keys").count(), 1, "events told of them: {}", said());
 
     write("SELECT|2; FLUSHDB; SELECT|0");
-    wait_until("the flush arrives", || {
-        let lines = ["SELECT 2", "DBSIZE", "SELECT 0", "DBSIZE"];
-        target.ask_all(&lines).unwrap() == ["+OK", ":0", "+OK", ":3"]
-    });
+    let lines = ["SELECT 2", "DBSIZE", "SELECT 0", "DBSIZE"];
+    let expected = ["+OK", ":0", "+OK", ":3"];
+    wait_until("the flush arrives", || target.ask_all(&lines).unwrap() == expected);
 
     // The new copy removes this key. One written to the source after the setting could come too late for that copy.
     assert_eq!(target.ask("SET stray 1"), "+OK");
@@ -51,8 +49,8 @@ fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
 
 #[test]
 fn a_user_that_may_only_read_is_enough() {
-    let ((source_cluster, mut source), (cluster, mut target)) =
-        (start_for_redis(), start_for_redis());
+    let (source_cluster, mut source) = start_for_redis();
+    let (cluster, mut target) = start_for_redis();
     let lines = ["SET a 1", "ACL SETUSER reader on >pw ~* +@read +@connection +function|list"];
     assert_eq!(source.ask_all(&lines).unwrap(), ["+OK"; 2]);
     let url = format!("redis://reader:pw@{}", source_cluster.all()[0].config().resp.unwrap());

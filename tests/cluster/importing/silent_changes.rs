@@ -120,8 +120,7 @@ impl Redis {
     fn info(&self) -> String {
         let mut lines = vec!["role:master".to_owned(), "# Keyspace".to_owned()];
         lines.extend((!self.keys.is_empty()).then(|| format!("db0:keys={}", self.keys.len())));
-        lines
-            .extend(self.calls.iter().map(|(name, count)| format!("cmdstat_{name}:calls={count}")));
+        lines.extend(self.calls.iter().map(|(name, n)| format!("cmdstat_{name}:calls={n}")));
         lines.join("\r\n")
     }
 

@@ -38,8 +38,7 @@ fn clients_are_bound_by_every_listed_authority_and_the_check_tells_of_it() {
             assert_eq!(is_served(refused), is_allowed, "{listed}");
         }
     }
-    let node = &site.cluster.all()[0];
-    wait_until("the node warns", || node.log().contains("are refused, because the issuer"));
+    site.cluster.all()[0].await_log("are refused, because the issuer");
 }
 
 #[test]

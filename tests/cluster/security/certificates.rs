@@ -3,12 +3,13 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
+use serde_json::Value;
 use sunstar::client::ClientTls;
 use sunstar_test_authority::{Authority, form};
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
-use crate::support::ONE;
+use crate::support::{ONE, ONE_SMP2};
 
 /// Puts a form in the place of the site's certificate and authority.
 fn install(site: &Site, name: &str) {
@@ -55,7 +56,7 @@ fn clients_get_a_public_certificate_and_nodes_their_own() {
 #[test]
 fn a_renewed_secret_is_served_and_half_of_one_is_not() {
     let settings = "[tls]\ncert_file = '$/tls.crt'\nkey_file = '$/tls.key'\nca_file = '$/ca.pem'";
-    let site = Site::start_with(Shape { nodes: 1, smp: 2 }, settings, |site| {
+    let site = Site::start_with(ONE_SMP2, settings, |site| {
         for version in ["first", "second"] {
             let file = site.authority.issue(version, &["127.0.0.1"]);
             fs::create_dir(site.file(version)).unwrap();
@@ -124,8 +125,7 @@ fn a_reload_says_what_it_did_not_change() {
     ] {
         assert!(said.contains(line), "{said}");
     }
-    let json: serde_json::Value =
-        serde_json::from_str(&site.ctl("reload", "--output json")).unwrap();
+    let json: Value = serde_json::from_str(&site.ctl("reload", "--output json")).unwrap();
     assert_eq!(json["nodes"][0]["unchanged"][0]["setting"], "logging.format");
     assert_eq!(site.redis(0, &format!("AUTH {PASSWORD}")), "+OK");
     site.configure("");

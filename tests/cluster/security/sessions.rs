@@ -14,12 +14,8 @@ use sunstar::tls::provider;
 use super::site::{Site, TLS};
 use crate::support::ONE;
 
-/// A record of content that no key has made.
-const FORGED: [u8; 37] = {
-    let mut record = [0; 37];
-    (record[0], record[1], record[2], record[4]) = (23, 3, 3, 32);
-    record
-};
+/// The header and the body of an application data record that was not encrypted with the session's key.
+const FORGED: [&[u8]; 2] = [&[23, 3, 3, 0, 32], &[0; 32]];
 
 /// A client of TLS 1.2 whose keys are good for so many records.
 fn short_lived(site: &Site, confidentiality_limit: u64) -> ClientTls {
@@ -52,7 +48,7 @@ fn send_damaged(address: SocketAddr, tls: &ClientTls, request: &[u8]) {
     tunnel.encrypt(request).unwrap();
     tunnel.flush(&mut records);
     // The admin port reads 4 KiB at a time, so it sees the beginning of a longer request before the damage.
-    socket.write_all(&[&records[..], &FORGED].concat()).unwrap();
+    socket.write_all(&[&records[..], &FORGED.concat()[..]].concat()).unwrap();
     _ = socket.read_to_end(&mut records);
 }
 

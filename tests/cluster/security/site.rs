@@ -50,10 +50,8 @@ impl Site {
     }
 
     pub(super) fn await_ready(&self) {
-        for node in self.cluster.all() {
-            wait_until("a node is ready", || {
-                self.http(node.config().admin, "", "GET /readyz", "") == Some(200)
-            });
+        for admin in self.cluster.configs().map(|config| config.admin) {
+            wait_until("a node is ready", || self.http(admin, "", "GET /readyz", "") == Some(200));
         }
     }
 
@@ -73,10 +71,8 @@ impl Site {
     pub(super) fn try_ctl(&self, command: &str, rest: &str) -> (bool, String) {
         let addresses: Vec<_> = self.cluster.configs().map(|it| it.admin.to_string()).collect();
         let tls = if self.uses_tls { "--cacert $/ca.pem" } else { "" };
-        self.run(&format!(
-            "ctl {command} --admin-addr {} --password-file $/password {tls} {rest}",
-            addresses.join(",")
-        ))
+        let options = format!("--admin-addr {} --password-file $/password", addresses.join(","));
+        self.run(&format!("ctl {command} {options} {tls} {rest}"))
     }
 
     pub(super) fn run(&self, line: &str) -> (bool, String) {
@@ -102,18 +98,12 @@ impl Site {
     }
 
     /// The status of a request. `login` is `user:password`, or empty.
-    pub(super) fn http(
-        &self,
-        address: SocketAddr,
-        login: &str,
-        route: &str,
-        body: &str,
-    ) -> Option<u16> {
+    pub(super) fn http(&self, to: SocketAddr, login: &str, route: &str, body: &str) -> Option<u16> {
         let (login, length) = (BASE64_STANDARD.encode(login), body.len());
         let request = format!(
             "{route} HTTP/1.0\r\nAuthorization: Basic {login}\r\nContent-Length: {length}\r\n\r\n{body}"
         );
-        let response = exchange(address, self.tls(), request.as_bytes());
+        let response = exchange(to, self.tls(), request.as_bytes());
         String::from_utf8_lossy(&response).split(' ').nth(1)?.parse().ok()
     }
 

@@ -1,7 +1,7 @@
 //! Certificates: who is kept out, and changing them under load.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::{fs, thread};
 
 use sunstar::base::{ClusterId, Micros, NodeId};
@@ -14,7 +14,7 @@ use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 use crate::operators::{await_quiet_end, check_and_reset};
-use crate::support::ONE;
+use crate::support::{ONE, ONE_SMP2, THREE_SMP2, encoded};
 
 /// Does `change` while native and Redis clients work as `app`, and demands that none of them sees an error.
 fn under_load(site: &Site, change: impl FnOnce()) {
@@ -48,7 +48,7 @@ fn under_load(site: &Site, change: impl FnOnce()) {
 
 #[test]
 fn passwords_tls_and_certificates_change_under_load() {
-    let mut site = Site::start(Shape { nodes: 3, smp: 2 }, "");
+    let mut site = Site::start(THREE_SMP2, "");
     let reload = |site: &Site, settings: &str| {
         site.configure(settings);
         site.ctl("reload", "");
@@ -70,9 +70,7 @@ fn passwords_tls_and_certificates_change_under_load() {
         assert!(matches!(site.try_ctl("reload", ""), (false, said) if said.contains("expired")));
         next.issue("node", &["127.0.0.1"]);
         site.cluster.all().iter().for_each(Node::hang_up);
-        wait_until("all have reloaded", || {
-            site.cluster.all().iter().all(|it| it.log().contains("SIGHUP: reloaded"))
-        });
+        site.cluster.all().iter().for_each(|node| node.await_log("SIGHUP: reloaded"));
         site.ctl("status", "");
         fs::write(&site.authority.file, new).unwrap();
         reload(&site, TLS);
@@ -81,9 +79,8 @@ fn passwords_tls_and_certificates_change_under_load() {
     site.await_ready();
     site.uses_tls = false;
     assert!(site.redis(0, "PING").starts_with("-DENIED this port requires TLS"));
-    assert!(
-        site.client(&site.access("app", "pw")).unwrap_err().to_string().contains("requires TLS")
-    );
+    let error = site.client(&site.access("app", "pw")).unwrap_err();
+    assert!(error.to_string().contains("requires TLS"));
     assert!(site.try_ctl("nodes", "").1.contains("requires TLS"));
 }
 
@@ -122,15 +119,9 @@ fn a_backup_takes_its_rights_and_is_restored_over_tls() {
 fn only_a_node_with_the_right_certificate_gets_in() {
     let site = Site::start(Shape { nodes: 2, smp: 1 }, &format!("{LOCKED}{TLS}"));
     let (node, other) = (&site.cluster.all()[0], Authority::new(site.cluster.directory(), "other"));
-    let mut hello = Vec::new();
-    PeerHello {
-        protocol: PROTOCOL_VERSION,
-        cluster: ClusterId(1),
-        node: NodeId(2),
-        smp: 1,
-        ..Default::default()
-    }
-    .encode(&mut hello);
+    let (protocol, cluster) = (PROTOCOL_VERSION, ClusterId(1));
+    let hello = PeerHello { protocol, cluster, node: NodeId(2), smp: 1, ..Default::default() };
+    let hello = encoded(|out| hello.encode(out));
     let greet = |file: Option<&std::path::Path>| {
         let tls = ClientTls::from_files(&site.authority.file, file.map(|it| (it, it))).unwrap();
         exchange(node.config().peer, Some(tls), &hello)
@@ -145,10 +136,8 @@ fn only_a_node_with_the_right_certificate_gets_in() {
         assert_eq!(greet(file.as_deref()), b"", "{cause}");
         wait_until(cause, || node.log().contains(cause));
     }
-    assert!(
-        String::from_utf8_lossy(&exchange(node.config().peer, None, &hello))
-            .contains("requires TLS")
-    );
+    let without_tls = exchange(node.config().peer, None, &hello);
+    assert!(String::from_utf8_lossy(&without_tls).contains("requires TLS"));
 
     let join = |settings: &str| {
         site.configure(settings);
@@ -163,9 +152,8 @@ fn only_a_node_with_the_right_certificate_gets_in() {
         assert!(!node.await_exit().success() && node.log_since_start().contains(cause), "{cause}");
     }
     site.configure(&format!("{}[cluster]\njoin = [\"127.0.0.1:1\"]\n", TLS.replace("node", "app")));
-    assert!(
-        matches!(site.run("config check $/node.toml"), (false, said) if said.contains("subjectAltName"))
-    );
+    let (is_valid, said) = site.run("config check $/node.toml");
+    assert!(!is_valid && said.contains("subjectAltName"), "{said}");
     assert!(!site.ctl("nodes", "").contains("n3"));
     site.ctl("user set", "viewer on >pw +info");
     let joined = join(&format!("{LOCKED}{TLS}"));
@@ -176,7 +164,7 @@ fn only_a_node_with_the_right_certificate_gets_in() {
 
 #[test]
 fn large_values_pass_and_client_certificates_can_be_required() {
-    let site = Site::start(Shape { nodes: 1, smp: 2 }, &format!("{LOCKED}{TLS}"));
+    let site = Site::start(ONE_SMP2, &format!("{LOCKED}{TLS}"));
     let (access, value) = (site.access("default", PASSWORD), vec![b'v'; 1 << 20]);
     let mut client = site.client(&access).unwrap();
     client.put(b"k", &value).unwrap();
@@ -185,14 +173,12 @@ fn large_values_pass_and_client_certificates_can_be_required() {
     #[cfg(feature = "tokio")]
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         use sunstar::client::{Options, tokio::Client};
-        let connect = async |access| {
-            Client::connect_with(&site.cluster.targets(), Options::default(), &access).await
-        };
+        let (targets, options) = (site.cluster.targets(), Options::default());
+        let connect = async |access| Client::connect_with(&targets, options, &access).await;
         let error = connect(site.access("default", "wrong")).await.unwrap_err();
         assert!(error.to_string().contains("WRONGPASS"));
-        assert!(
-            connect(access.clone()).await.unwrap().get(b"k").await.unwrap().value.unwrap() == value
-        );
+        let client = connect(access.clone()).await.unwrap();
+        assert!(client.get(b"k").await.unwrap().value.unwrap() == value);
     });
 
     Authority::new(site.cluster.directory(), "clients").issue("client", &[]);
@@ -217,9 +203,7 @@ fn damaged_and_unfinished_handshakes_keep_nobody_out() {
             (hello.repeat(random.usize(1..3)), TcpStream::connect(port).unwrap());
         damaged[random.usize(..hello.len())] = random.u8(..);
         socket.write_all(&damaged).unwrap();
-        _ = socket
-            .shutdown(std::net::Shutdown::Write)
-            .and_then(|()| socket.read_to_end(&mut damaged));
+        _ = socket.shutdown(Shutdown::Write).and_then(|()| socket.read_to_end(&mut damaged));
     }
     let idle: Vec<_> =
         ports.repeat(3).into_iter().map(|port| TcpStream::connect(port).unwrap()).collect();

@@ -6,27 +6,25 @@ use sunstar::base::stage::Stage;
 use sunstar::base::{AlignedBuf, GroupId, Sequence};
 use sunstar::client::{Access, ClientError, Command, Rejection};
 use sunstar::io::ROUTES;
-use sunstar::wire::client::Outcome;
+use sunstar::wire::client::{Outcome, encode_map_request};
 use sunstar::wire::frame::{FrameKind, append_frame, trusted_frames};
+use sunstar::wire::handshake::ClientHello;
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, exchange};
 use crate::manual::{assert_same, quoted, read, rows};
-use crate::support::{ONE, RawConnection, THREE};
+use crate::support::{ONE, RawConnection, THREE, THREE_SMP2, encoded};
 
 #[test]
 fn a_change_is_in_force_everywhere_when_it_returns_and_after_restarts() {
-    let mut site = Site::start(Shape { nodes: 3, smp: 2 }, LOCKED);
+    let mut site = Site::start(THREE_SMP2, LOCKED);
     for round in 1..12 {
         let change = format!("AUTH {PASSWORD};ACL SETUSER app reset on >pw{round} +incr ~k{round}");
         assert_eq!(site.redis(round % 3, &change), "+OK +OK");
         for node in 0..3 {
-            let replies =
-                site.redis(node, &format!("AUTH app pw{round};INCR k{round};INCR k{}", round - 1));
-            assert_eq!(
-                replies,
-                format!("+OK :{} -NOPERM No permissions to access a key", node + 1)
-            );
+            let commands = format!("AUTH app pw{round};INCR k{round};INCR k{}", round - 1);
+            let expected = format!("+OK :{} -NOPERM No permissions to access a key", node + 1);
+            assert_eq!(site.redis(node, &commands), expected);
         }
     }
     site.cluster.node(2).kill();
@@ -52,31 +50,25 @@ fn a_lost_password_is_replaced_through_one_stopped_node() {
     node.kill();
     assert!(node.config().run("recover-password", &[]).0.success());
     node.start();
-    wait_until("the other node follows", || {
-        site.redis(0, &format!("AUTH {PASSWORD};ACL SETUSER ann")) == "+OK +OK"
-    });
+    let commands = format!("AUTH {PASSWORD};ACL SETUSER ann");
+    wait_until("the other node follows", || site.redis(0, &commands) == "+OK +OK");
 }
 
 #[test]
 fn logs_and_epochs_name_who_changed_what_and_no_password() {
     let site = Site::start(THREE, &format!("{LOCKED}[logging]\nlevel = 'trace'"));
     site.ctl("user set", &format!("ann on +@admin >{PASSWORD}"));
-    site.redis(
-        0,
-        &format!("AUTH ann {PASSWORD};CONFIG SET requirepass {PASSWORD};ACL SETUSER x {PASSWORD}"),
-    );
+    let changes = format!("CONFIG SET requirepass {PASSWORD};ACL SETUSER x {PASSWORD}");
+    site.redis(0, &format!("AUTH ann {PASSWORD};{changes}"));
     site.ctl("move", "1 --to g2 --wait --user ann");
     site.ctl("group remove", "g3 n2 --user ann");
-    wait_until("both epochs name her", || {
-        site.ctl("epochs", "").matches("ann@127.0.0.1:").count() >= 2
-    });
+    let mentions = || site.ctl("epochs", "").matches("ann@127.0.0.1:").count();
+    wait_until("both epochs name her", || mentions() >= 2);
     let logs: String = site.cluster.all().iter().map(Node::log).collect();
     for action in ["POST /placement", "POST /group/g3", "acl setuser default resetpass >(redacted)"]
     {
-        assert!(
-            logs.lines().any(|line| line.contains("by=\"ann@127.0.0.1:") && line.contains(action)),
-            "{action}"
-        );
+        let mut by_ann = logs.lines().filter(|line| line.contains("by=\"ann@127.0.0.1:"));
+        assert!(by_ann.any(|line| line.contains(action)), "{action}");
     }
     assert!(!(logs + &site.ctl("status", "--output json")).contains(PASSWORD));
 }
@@ -85,11 +77,9 @@ fn logs_and_epochs_name_who_changed_what_and_no_password() {
 fn a_native_client_has_its_users_rights() {
     let site = Site::start(ONE, LOCKED);
     site.ctl("user set", "app on >pw +@string ~app:*");
-    for (access, code) in
-        [(Access::default(), "NOAUTH"), (site.access("app", "wrong"), "WRONGPASS")]
-    {
-        assert!(site.client(&access).unwrap_err().to_string().contains(code));
-    }
+    let refusal = |access: &Access| site.client(access).unwrap_err().to_string();
+    assert!(refusal(&Access::default()).contains("NOAUTH"));
+    assert!(refusal(&site.access("app", "wrong")).contains("WRONGPASS"));
     let mut client = site.client(&site.access("app", "pw")).unwrap();
     let tickets = [b"app:1", b"other", b"app:1"]
         .map(|key| client.submit(Command::Append { key, value: b"x" }).unwrap());
@@ -130,10 +120,8 @@ fn a_restricted_user_cannot_enter_anothers_session() {
     };
     let (foreign, _) = append_in(None);
     site.ctl("user set", "default -flushall");
-    assert_eq!(
-        (append_in(Some(foreign)).1, append_in(None).1),
-        (Outcome::SessionExpired, Outcome::Ok)
-    );
+    assert_eq!(append_in(Some(foreign)).1, Outcome::SessionExpired);
+    assert_eq!(append_in(None).1, Outcome::Ok);
 }
 
 #[test]
@@ -154,17 +142,11 @@ fn every_route_takes_the_right_that_the_manual_names() {
             let status = |login: &str| site.http(admin, login, route, body).unwrap();
             assert_eq!(status("") == 401, needed.is_some(), "{request}");
             for (user, right) in rights.into_iter().enumerate() {
-                let has = |rule: &str| {
-                    right
-                        .split(' ')
-                        .any(|it| it == rule || it == "+@admin" && rule.starts_with('+'))
-                };
+                let lists = |rule: &str| right.split(' ').any(|it| it == rule);
+                let has = |rule: &str| lists(rule) || lists("+@admin") && rule.starts_with('+');
                 let is_enough = needed.as_ref().is_none_or(|it| it.split(' ').all(has));
-                assert_eq!(
-                    status(&format!("u{user}:pw")) != 403,
-                    is_enough,
-                    "{request} with {right}"
-                );
+                let is_allowed = status(&format!("u{user}:pw")) != 403;
+                assert_eq!(is_allowed, is_enough, "{request} with {right}");
             }
         }
     }
@@ -184,17 +166,13 @@ fn every_kind_of_frame_is_in_the_manual_and_none_is_served_to_a_stranger() {
         (read("docs/security.md"), (0..=u8::MAX).filter_map(FrameKind::from_number));
     let documented = rows(&page, "Frame").flat_map(|row| quoted(row[0])).map(str::to_owned);
     assert_same(documented, kinds.clone().map(|kind| format!("{kind:?}")));
-    let mut hello = Vec::new();
-    sunstar::wire::handshake::ClientHello { protocol: 2, ..Default::default() }.encode(&mut hello);
-    let mut map_request = Vec::new();
-    sunstar::wire::client::encode_map_request(1, &mut map_request);
+    let hello = encoded(|out| ClientHello { protocol: 2, ..Default::default() }.encode(out));
+    let map_request = encoded(|out| encode_map_request(1, out));
     for (kind, mut sent) in kinds.flat_map(|kind| [(kind, Vec::new()), (kind, hello.clone())]) {
         append_frame(kind, &map_request[16..], &mut sent);
         let answer =
             AlignedBuf::copy_of(&exchange(site.cluster.all()[0].config().client, None, &sent));
-        assert!(
-            trusted_frames(&answer).all(|frame| frame.kind == FrameKind::ClientHelloReply),
-            "{kind:?}"
-        );
+        let mut frames = trusted_frames(&answer);
+        assert!(frames.all(|frame| frame.kind == FrameKind::ClientHelloReply), "{kind:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Replies that a proxy between clients and a node loses.
 //!
-//! Of the replies that pass through all proxies of a cluster, every so-manieth is lost: dropped on an
+//! Of the replies that pass through all proxies of a cluster, every n-th is lost: dropped on an
 //! open connection, or now and then the connection is closed in its place. What was asked for has
 //! been done, and the client has not heard of it.
 
@@ -17,13 +17,13 @@ use sunstar_testbed::proxy::{self, Proxy};
 /// Which replies are lost, and how many were.
 #[derive(Debug)]
 pub(crate) struct Losses {
-    /// Every so-manieth reply is.
+    /// The number of replies per lost reply.
     every: u64,
     replies: AtomicU64,
 }
 
 impl Losses {
-    /// Of the losses, every so-manieth takes its connection along.
+    /// The number of lost replies per closed connection.
     const CUT_EVERY: u64 = 4;
 
     pub(crate) fn every(every: u64) -> Arc<Self> {
@@ -54,14 +54,10 @@ impl Losses {
 /// Returns when a connection is closed, or a loss closes it.
 fn pass_replies(mut node: &TcpStream, mut client: &TcpStream, losses: &Losses) -> io::Result<()> {
     let (mut received, mut buffer) = (AlignedBuf::new(), vec![0; 64 << 10]);
-    loop {
-        let count = node.read(&mut buffer)?;
-        if count == 0 {
-            return Ok(());
-        }
+    let mut is_cut = false;
+    while !is_cut && let count @ 1.. = node.read(&mut buffer)? {
         received.extend_from_slice(&buffer[..count]);
         let (mut passed, mut taken) = (Vec::new(), 0);
-        let mut is_cut = false;
         while !is_cut {
             let scanned = scan_frame(&received.as_slice()[taken..], CLIENT_FRAME_BODY_MAX);
             let FrameScan::Frame(frame) = scanned.expect("the server sends frames") else { break };
@@ -73,8 +69,6 @@ fn pass_replies(mut node: &TcpStream, mut client: &TcpStream, losses: &Losses) -
         }
         client.write_all(&passed)?;
         received.consume(taken);
-        if is_cut {
-            return Ok(());
-        }
     }
+    Ok(())
 }

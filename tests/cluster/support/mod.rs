@@ -4,17 +4,22 @@ mod losses;
 mod raw;
 
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::process::Output;
 
+use serde_json::Value;
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
-use sunstar_testbed::{Cluster, Node, Shape, Testbed, wait_until};
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Cluster, Node, Shape, Testbed};
 
 pub(crate) use losses::Losses;
-pub(crate) use raw::{RawConnection, RawReply, key_of};
+pub(crate) use raw::{RawConnection, RawReply, encoded, key_of, read_frame};
 
 pub(crate) const ONE: Shape = Shape { nodes: 1, smp: 1 };
 pub(crate) const THREE: Shape = Shape { nodes: 3, smp: 1 };
+pub(crate) const ONE_SMP2: Shape = Shape { smp: 2, ..ONE };
+pub(crate) const THREE_SMP2: Shape = Shape { smp: 2, ..THREE };
 
 /// For tests that need leaders to stay where they are: a busy machine does not stall for so long. A killed leader is
 /// replaced at once all the same.
@@ -23,6 +28,42 @@ pub(crate) const STEADY: &str = "--election-timeout-ms=10000";
 /// The server that cargo built for the tests, unless `SUNSTAR_TESTBED_PROGRAM` names another.
 pub(crate) fn testbed() -> Testbed {
     Testbed::from_env(env!("CARGO_BIN_EXE_sunstar")).with_scratch(env!("CARGO_TARGET_TMPDIR"))
+}
+
+/// Starts a cluster, and connects a native client to it.
+pub(crate) fn start_native(shape: Shape, arguments: &[&str]) -> (Cluster, Client) {
+    let cluster = testbed().start_with(shape, arguments);
+    let client = connect(&cluster);
+    (cluster, client)
+}
+
+/// Starts a cluster with Redis ports, and connects to the first node's.
+pub(crate) fn start_redis(shape: Shape, arguments: &[&str]) -> (Cluster, Connection) {
+    let (cluster, doors) = testbed().start_resp(shape, arguments);
+    (cluster, Connection::connect(doors[0]))
+}
+
+/// Returns the flag that keeps a cluster from upgrading beyond `version`.
+pub(crate) fn version_max(version: impl Display) -> String {
+    format!("--cluster-version-max={version}")
+}
+
+/// Gives each node its own value of `flag`, from its next start on.
+pub(crate) fn set_each(cluster: &mut Cluster, flag: &str, to: impl IntoIterator<Item: Display>) {
+    for (position, value) in to.into_iter().enumerate() {
+        cluster.node(position).config_mut().set(flag, value);
+    }
+}
+
+/// Kills the node if it runs, and starts it with an empty data directory.
+pub(crate) fn restart_wiped(node: &mut Node) {
+    node.wipe();
+    node.start();
+}
+
+/// Returns the elements of a JSON array, or nothing for any other value.
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
 }
 
 /// Runs the server's program to its end.
@@ -49,13 +90,4 @@ pub(crate) fn assert_serves(cluster: &Cluster) {
     let mut client = connect(cluster);
     client.put(b"key", b"value").expect("a write");
     assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
-}
-
-/// Waits until `node` has said twice that it waits for `other` alone. Each core says so after a second, and then
-/// every ten seconds: many election timeouts.
-pub(crate) fn await_waiting_for(node: &Node, other: &str) {
-    let line = format!("waiting for {other} at");
-    wait_until(&format!("{}: {line}", node.config().name()), || {
-        node.log_since_start().matches(&line).count() > 1
-    });
 }

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use sunstar::base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar::base::{AlignedBuf, ClusterId, GroupId, Sequence, SessionId, Slot};
 use sunstar::wire::client::{
-    Operation, OperationKind, Outcome, ReplyView, RequestBuilder, Status, encode_map_request,
+    Operation, OperationKind, Outcome, RequestBuilder, Status, encode_map_request,
     encode_open_session, parse_reply,
 };
 use sunstar::wire::frame::{Frame, FrameKind, FrameScan, PROTOCOL_VERSION, scan_frame};
@@ -54,21 +54,18 @@ impl RawConnection {
         Self::try_greet(address, group).expect("a server that replies")
     }
 
-    /// The same of a server that may have ended.
+    /// Connects and greets like `greet`, for a server that may have exited.
     ///
     /// # Errors
-    /// If it has.
+    /// If the server has exited.
     pub(crate) fn try_greet(
         address: SocketAddr,
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
         let mut connection = Self::try_open(address)?;
-        let mut hello = Vec::new();
-        ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(0), group }.encode(&mut hello);
-        connection.send(&hello)?;
-        let reply = connection.try_receive(|frame| {
-            ClientHelloReply::parse(frame).expect("the reply to a greeting")
-        })?;
+        let hello = ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(0), group };
+        connection.send(&encoded(|out| hello.encode(out)))?;
+        let reply = connection.receive(|it| ClientHelloReply::parse(it).expect("a greeting"))?;
         assert_eq!(reply.refusal, None);
         Ok((connection, reply))
     }
@@ -95,34 +92,23 @@ impl RawConnection {
     /// # Panics
     /// If it leaves it open.
     pub(crate) fn assert_closed(&mut self) {
-        let mut buffer = [0; 4096];
-        loop {
-            match self.stream.read(&mut buffer) {
-                Ok(0) => return,
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return,
-                Err(error) => panic!("not closed: {error}"),
-            }
+        if let Err(error) = io::copy(&mut self.stream, &mut io::sink()) {
+            assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "not closed: {error}");
         }
     }
 
     /// Asks for the shard map.
     pub(crate) fn map(&mut self) -> ClusterView {
-        let mut bytes = Vec::new();
-        encode_map_request(5, &mut bytes);
-        self.send(&bytes).expect("a server that reads");
-        self.receive(|frame| {
-            let (request, view) = parse_map_reply(frame).expect("a well-formed map");
-            assert_eq!(request, 5);
-            view
-        })
+        self.send(&encoded(|out| encode_map_request(5, out))).expect("a server that reads");
+        let reply = self.receive(|frame| parse_map_reply(frame).expect("a well-formed map"));
+        let (request, view) = reply.expect("a reply in time");
+        assert_eq!(request, 5);
+        view
     }
 
     /// Opens a session.
     pub(crate) fn open_session(&mut self, request: u64, group: GroupId) -> RawReply {
-        let mut bytes = Vec::new();
-        encode_open_session(request, group, &mut bytes);
-        self.send(&bytes).expect("a server that reads");
+        self.send(&encoded(|out| encode_open_session(request, group, out))).expect("sent");
         self.receive_reply()
     }
 
@@ -140,10 +126,8 @@ impl RawConnection {
         let mut builder = RequestBuilder::new();
         let kind = OperationKind::Append;
         builder.push(&Operation { sequence, kind, flags: 0, key, value, expected: &[] });
-        let mut bytes = Vec::new();
-        builder.encode_write(request, group, session, sequence, &mut bytes);
-        self.send(&bytes)?;
-        self.try_receive(|frame| raw_reply(&parse_reply(frame).expect("a well-formed reply")))
+        self.send(&encoded(|out| builder.encode_write(request, group, session, sequence, out)))?;
+        self.receive(raw_reply)
     }
 
     /// Reads a key.
@@ -154,40 +138,16 @@ impl RawConnection {
 
     /// Asks for a key, without waiting for the reply.
     pub(crate) fn send_read(&mut self, request: u64, group: GroupId, key: &[u8]) {
-        self.try_send_read(request, group, key).expect("a server that reads");
-    }
-
-    /// The same of a server that may have had enough.
-    ///
-    /// # Errors
-    /// If it has closed the connection.
-    pub(crate) fn try_send_read(
-        &mut self,
-        request: u64,
-        group: GroupId,
-        key: &[u8],
-    ) -> io::Result<()> {
-        let mut builder = RequestBuilder::new();
-        builder.push_get(key);
-        let mut bytes = Vec::new();
-        builder.encode_read(request, group, &mut bytes);
-        self.send(&bytes)
+        self.send(&read_frame(request, group, key)).expect("a server that reads");
     }
 
     /// Waits for the next reply.
     pub(crate) fn receive_reply(&mut self) -> RawReply {
-        self.receive(|frame| {
-            assert_eq!(frame.kind, FrameKind::Reply);
-            raw_reply(&parse_reply(frame).expect("a well-formed reply"))
-        })
+        self.receive(raw_reply).expect("a reply in time")
     }
 
     /// Waits for one whole frame.
-    fn receive<T>(&mut self, read: impl FnOnce(&Frame<'_>) -> T) -> T {
-        self.try_receive(read).expect("a reply in time")
-    }
-
-    fn try_receive<T>(&mut self, read: impl FnOnce(&Frame<'_>) -> T) -> io::Result<T> {
+    fn receive<T>(&mut self, read: impl FnOnce(&Frame<'_>) -> T) -> io::Result<T> {
         loop {
             let scanned = scan_frame(self.received.as_slice(), CLIENT_FRAME_BODY_MAX);
             if let FrameScan::Frame(frame) = scanned.expect("the server sends frames") {
@@ -206,19 +166,32 @@ impl RawConnection {
     }
 }
 
+/// Returns the bytes that `encode` writes.
+pub(crate) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(&mut bytes);
+    bytes
+}
+
+pub(crate) fn read_frame(request: u64, group: GroupId, key: &[u8]) -> Vec<u8> {
+    let mut builder = RequestBuilder::new();
+    builder.push_get(key);
+    encoded(|out| builder.encode_read(request, group, out))
+}
+
 /// Returns a key that belongs to `group`.
 pub(crate) fn key_of(map: &ClusterView, group: GroupId) -> Vec<u8> {
     let owner = |key: &[u8]| {
         let slot = Slot::of_key(key).number();
         map.slots.iter().find(|run| (run.first..=run.last).contains(&slot)).map(|run| run.group)
     };
-    (0..100_000)
-        .map(|number| format!("key-{number}").into_bytes())
-        .find(|key| owner(key) == Some(group))
-        .expect("every group has slots")
+    let mut keys = (0..100_000).map(|number| format!("key-{number}").into_bytes());
+    keys.find(|key| owner(key) == Some(group)).expect("every group has slots")
 }
 
-fn raw_reply(reply: &ReplyView<'_>) -> RawReply {
+fn raw_reply(frame: &Frame<'_>) -> RawReply {
+    assert_eq!(frame.kind, FrameKind::Reply);
+    let reply = parse_reply(frame).expect("a well-formed reply");
     let first = reply.answers().next();
     RawReply {
         request: reply.head.request,

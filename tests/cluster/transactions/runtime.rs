@@ -10,15 +10,9 @@ use sunstar_base::{Micros, Time};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-pub(super) struct Tokio(Clock);
+pub(super) struct Tokio(pub(super) Clock);
 
 pub(super) struct Stream(TcpStream);
-
-impl Tokio {
-    pub(super) fn new() -> Self {
-        Self(Clock::new())
-    }
-}
 
 impl Runtime for Tokio {
     type Stream = Stream;
