@@ -7,15 +7,15 @@
 //! or the finding names the first that is not. Together with the order check it then is linearizability.
 //!
 //! A write of unknown outcome has no place. It ran at most once, after the commands that had completed when it started.
-//! The replay keeps all [worlds](super::possible_states) that the answers leave possible, so that it never blames an answer that
-//! some choice of open writes explains, and does blame what none explains: a write of unknown outcome seen twice, or
-//! seen before it began.
+//! The replay keeps all [states](super::possible_states) that the answers leave possible, so that it never blames an
+//! answer that some choice of open writes explains, and does blame what none explains: a write of unknown outcome seen
+//! twice, or seen before it began.
 //!
-//! The check has limits. When a key has more worlds than are kept (many open writes, none of which shows), the replay
-//! forgets what it knew of that key until an answer says what it holds; answers in between are counted as not decided,
-//! and an open write used before may be used again. It also trusts the places, which the order check verifies. It skips
-//! keys with unknown places, and keys that moved between groups, whose places have no common order. The
-//! [search](super::search) uses neither places nor worlds.
+//! The check has limits. When a key has more possible states than are kept (many open writes, none of which shows), the
+//! replay forgets what it knew of that key until an answer says what it holds; answers in between are counted as not
+//! decided, and an open write used before may be used again. It also trusts the places, which the order check verifies.
+//! It skips keys with unknown places, and keys that moved between groups, whose places have no common order. The
+//! [search](super::search) uses neither places nor possible states.
 
 use std::fmt::Write as _;
 

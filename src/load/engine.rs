@@ -254,9 +254,8 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     /// Runs one event-loop iteration: sends, waits for I/O or `until`, and collects replies.
-    fn poll_once(&mut self, until: Time) {
+    fn poll_once(&mut self, mut until: Time) {
         let now = self.clock.now();
-        let mut until = until;
         let mut answered = false;
         for (owner, ClientState { client, .. }) in self.clients.iter_mut().enumerate() {
             self.sockets.perform(owner, client, now);
@@ -363,8 +362,7 @@ impl<'a, C: Client> Engine<'a, C> {
         for state in &mut self.clients {
             state.client.shut_down(self.clock.now());
         }
-        while self.clock.now() < until && !self.clients.iter().all(|state| state.client.is_closed())
-        {
+        while self.clock.now() < until && !self.clients.iter().all(|it| it.client.is_closed()) {
             self.poll_once(until);
         }
     }

@@ -85,9 +85,8 @@ impl CommandGenerator {
     }
 
     pub(super) fn preload_writes(&self) -> u64 {
-        self.keys
-            .count()
-            .saturating_mul(self.typed_workload.map_or(1, TypeWorkload::preload_writes))
+        let writes_per_key = self.typed_workload.map_or(1, TypeWorkload::preload_writes);
+        self.keys.count().saturating_mul(writes_per_key)
     }
 
     pub(super) fn preload_command(&mut self, number: u64) -> CommandPlan {
@@ -100,8 +99,7 @@ impl CommandGenerator {
     }
 
     fn random_element(&mut self) -> u32 {
-        self.typed_workload
-            .map_or(0, |type_workload| self.random.u32(0..type_workload.elements_per_key))
+        self.typed_workload.map_or(0, |it| self.random.u32(0..it.elements_per_key))
     }
 
     /// Builds the command that `choice` describes, and passes it to `submit`.
@@ -118,12 +116,8 @@ impl CommandGenerator {
                 CommandKind::Put | CommandKind::Append => Operation::Write,
                 CommandKind::ShrinkValue => Operation::TrimList,
             };
-            let operands = Operands {
-                key,
-                value,
-                element_index: choice.element_index,
-                score: choice.value_offset,
-            };
+            let CommandPlan { element_index, value_offset: score, .. } = choice;
+            let operands = Operands { key, value, element_index, score };
             self.buffer.clear();
             typed.encode_command(access, self.is_native_protocol, &operands, &mut self.buffer);
             let reads = access == Operation::Read;

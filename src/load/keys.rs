@@ -39,8 +39,8 @@ impl Keys {
     ) -> Self {
         let mut suffixes = Vec::new();
         if !slots.is_empty() {
-            let is_wanted = |suffixes: &u64| {
-                let slot = Slot::of_key(&format_key(prefix, *suffixes)).number();
+            let is_wanted = |suffix: &u64| {
+                let slot = Slot::of_key(&format_key(prefix, *suffix)).number();
                 slots.iter().any(|&(first, last)| (first..=last).contains(&slot))
             };
             let count = usize::try_from(count).expect("checked with the options");

@@ -188,11 +188,8 @@ impl Versions<'_> {
                 // Skip writes that began after `later` was seen: those show up as a stale read, which has a simpler cycle.
                 if self.all[earlier].writer_start <= earliest_end.0 {
                     let ended = self.all[earlier].earliest_end.1;
-                    self.add_edge(
-                        earlier,
-                        later,
-                        Some(Evidence::Time { earlier: ended, later_txn }),
-                    );
+                    let evidence = Evidence::Time { earlier: ended, later_txn };
+                    self.add_edge(earlier, later, Some(evidence));
                 }
             }
         }
@@ -215,11 +212,8 @@ impl Versions<'_> {
                 && accesses.history.records[write.transaction].deadline()
                     >= self.all[later].writer_start
             {
-                self.add_edge(
-                    self.version_of[index] as usize,
-                    later,
-                    Some(Evidence::Snapshot { reader }),
-                );
+                let evidence = Evidence::Snapshot { reader };
+                self.add_edge(self.version_of[index] as usize, later, Some(evidence));
             }
         }
     }

@@ -92,13 +92,8 @@ fn dependency_graph(accesses: &Accesses<'_>, lists: &ListChecker<'_>) -> Graph {
         if key.kind == KeyType::List {
             lists.add_edges(accesses, number, &mut graph);
         } else if key.kind == KeyType::Counter {
-            writer_chain::add_edges(
-                accesses,
-                number,
-                &writer_chain::infer_order(accesses, number),
-                None,
-                &mut graph,
-            );
+            let writers = writer_chain::infer_order(accesses, number);
+            writer_chain::add_edges(accesses, number, &writers, None, &mut graph);
         }
     }
     registers::add_edges(accesses, &mut graph);

@@ -1,8 +1,8 @@
 //! The fault atlas: which nodes' disks may be damaged now without exceeding the cluster's fault tolerance.
 //!
 //! Repair needs a majority with intact data. So of the voters of each group, in each configuration that may be in
-//! force, at most a minority is *ill* at any time: its disk was harmed, emptied or taken away, and has not been
-//! repaired yet. An ill node may be damaged again. Crashes and power losses destroy no durable data, and are not
+//! force, at most a minority is *damaged* at any time: its disk was corrupted, wiped or removed, and has not been
+//! repaired yet. Such a node may be damaged again. Crashes and power losses destroy no durable data, and are not
 //! restricted here.
 //!
 //! ```text
@@ -129,10 +129,8 @@ mod tests {
     fn damage_is_cleared_only_after_a_full_repair() {
         let (mut tracker, node) = (DamageTracker::default(), NodeId(1));
         tracker.mark_damaged(node);
-        assert!(
-            !tracker
-                .recheck(node, RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED })
-        );
+        let only_in_memory = RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED };
+        assert!(!tracker.recheck(node, only_in_memory));
         assert!(!tracker.recheck(node, RepairProgress { is_intact: false, ..FULLY_REPAIRED }));
         tracker.mark_lost(node);
         tracker.mark_damaged(node);

@@ -54,13 +54,13 @@ pub(super) struct Client {
     /// Chooses how operations are encoded, and which unrecorded commands are sent.
     random: fastrand::Rng,
     next_request_id: u64,
-    /// Whether the client generates its own commands.
-    is_active: bool,
+    /// Whether the client generates its own commands whenever it is polled with a workload.
+    pub(super) is_active: bool,
     next_command_at: Time,
     /// When the client's process exits.
     ends_at: Time,
     /// Whether the client is shutting down gracefully, and so starts no more commands.
-    is_shutting_down: bool,
+    pub(super) is_shutting_down: bool,
     /// The open connections, by the client's local IDs.
     connections: VecSet<ConnectionId>,
 }
@@ -195,17 +195,11 @@ impl Client {
     }
 
     pub(super) fn has_pending_trials(&self) -> bool {
-        self.unrecorded_calls
-            .values()
-            .any(|purpose| matches!(purpose, RequestPurpose::LimitTest(_)))
+        self.unrecorded_calls.values().any(|it| matches!(it, RequestPurpose::LimitTest(_)))
     }
 
     pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, TrialOutcome)> {
         std::mem::take(&mut self.trial_outcomes)
-    }
-
-    pub(super) const fn is_shutting_down(&self) -> bool {
-        self.is_shutting_down
     }
 
     /// Submits an encoded Redis command, and returns its ticket.
@@ -265,15 +259,6 @@ impl Client {
         }
     }
 
-    /// Makes the client generate its own commands whenever it is polled with a workload.
-    pub(super) fn activate(&mut self) {
-        self.is_active = true;
-    }
-
-    pub(super) fn is_active(&self) -> bool {
-        self.is_active
-    }
-
     /// Performs all of the client's due work, and sets its timer.
     ///
     /// # Errors
@@ -311,14 +296,11 @@ impl Client {
             return;
         }
         let mut commands = self.generator.generate(workload);
-        match commands.pop() {
-            Some((key, operation)) if commands.is_empty() => {
-                self.submit_single(workload, key, operation, now);
-            }
-            last => {
-                commands.extend(last);
-                self.submit_batch(commands, now);
-            }
+        if commands.len() == 1 {
+            let (key, operation) = commands.remove(0);
+            self.submit_single(workload, key, operation, now);
+        } else {
+            self.submit_batch(commands, now);
         }
         self.next_command_at = now + Micros(self.generator.pause_us(workload));
     }

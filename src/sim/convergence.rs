@@ -29,10 +29,8 @@ impl World {
                 _ = writeln!(text, "{id} does not run: {:?}", node.membership);
                 continue;
             };
-            for status in process.cores().map(|core| core.reactor.status(false)) {
-                for group in status.groups {
-                    _ = writeln!(text, "{id} {group:?}");
-                }
+            for group in process.cores().flat_map(|core| core.reactor.status(false).groups) {
+                _ = writeln!(text, "{id} {group:?}");
             }
             for led in process.cores().flat_map(|core| core.reactor.groups_led()) {
                 _ = writeln!(text, "{id} {led:?}");
@@ -62,14 +60,11 @@ impl World {
                     return false;
                 }
                 for replica in core.reactor.replicas() {
-                    let settled = replica.is_intact && replica.unapplied == 0;
+                    let is_idle = replica.leader.is_some() && replica.unapplied == 0;
                     let seen = (replica.leader, replica.applied_index);
                     let first = *groups.entry(replica.group).or_insert(seen);
-                    if !matches_map(&replica, node.id, map)
-                        || !settled
-                        || replica.leader.is_none()
-                        || first != seen
-                    {
+                    let is_settled = is_idle && replica.is_intact && first == seen;
+                    if !is_settled || !matches_map(&replica, node.id, map) {
                         return false;
                     }
                 }

@@ -1,12 +1,11 @@
 //! Measures a node's traffic, sockets and memory: when idle, for one shard map change, and for one crash.
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{CoreId, GroupId, Micros, NodeId, Slot};
+use sunstar_base::{CoreId, GroupId, Micros, NodeId};
 use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
 
 use super::cluster_spec::Spec;
-use super::inbox::InboxItem;
 use super::process::Core;
 use super::world::World;
 
@@ -64,7 +63,9 @@ pub fn measure_costs(seed: u64, spec: Spec, heap: &dyn Fn() -> usize) -> [NodeCo
 
     let slot =
         world.map().owned_slots(GroupId(last.0 * 3 / 4)).iter().next().expect("it has slots");
-    world.request_move(master, slot, last);
+    let slots = vec![(slot.number(), slot.number())];
+    let operation = PlacementOperation::Move { slots, to: last };
+    world.send_input(master, CoreId(0), Input::Placement { ticket: 0, operation });
     let change = world.count_sent(nodes, SETTLE_TIME);
     assert!(world.served_slots(last).contains(slot), "{slot:?} has not moved");
 
@@ -120,14 +121,6 @@ impl World {
         take(self);
         self.run_for(span);
         take(self)
-    }
-
-    fn request_move(&mut self, at: NodeId, slot: Slot, to: GroupId) {
-        let slot = u16::try_from(slot.position()).expect("slots are numbered by u16");
-        let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
-        let item = InboxItem::Input(Input::Placement { ticket: 0, operation });
-        let process = self.nodes.get_mut(&at).and_then(|node| node.process.as_mut());
-        process.expect("it runs").push_input(&mut self.env, CoreId(0), item);
     }
 
     /// Asserts that every core can redirect clients: it knows each group's leader, and considers that node up.

@@ -14,9 +14,9 @@
 //! Deliberately absent: reads of whole snapshots in service (there are none), and the time that a start
 //! takes.
 //!
-//! *In*: `write`, `read`, `advance_end_mark`, `create_segment`, `expedite_segment`, `write_snapshot`, `remove_snapshots`,
-//! `write_map`, as `io::disk` takes them; `crash_process`, `lose_power`, `wipe` and the faults. *Out*: `poll`, when `deadline`
-//! says so; `startup`.
+//! *In*: `write`, `read`, `advance_end_mark`, `create_segment`, `expedite_segment`, `write_snapshot`,
+//! `remove_snapshots`, `write_map`, as `io::disk` takes them; `crash_process`, `lose_power`, `wipe` and the faults.
+//! *Out*: `poll`, when `deadline` says so; `start`.
 
 mod contents;
 mod damage;
@@ -191,8 +191,7 @@ impl Disk {
     /// If the segment is not ready or the write exceeds it.
     pub fn write(&mut self, now: Time, core: CoreId, write: LogWrite) {
         let segment = write.segment;
-        let file = self.segment_file(core, segment);
-        let length = self.core(core).volume.file(file).length();
+        let length = self.file_of(core, segment).length();
         let end = write.offset + write.bytes.len() as u64;
         assert!(end <= length, "{segment} is written up to {end}");
         assert!(write.offset.is_multiple_of(BLOCK as u64), "at {} of {segment}", write.offset);
@@ -209,8 +208,7 @@ impl Disk {
     /// # Panics
     /// If the segment is not ready or the read exceeds it.
     pub fn read(&mut self, now: Time, core: CoreId, read: LogRead) {
-        let file = self.segment_file(core, read.segment);
-        let length = self.core(core).volume.file(file).length();
+        let length = self.file_of(core, read.segment).length();
         let end = read.offset + read.length as u64;
         assert!(end <= length, "{} is read up to {end}", read.segment);
         let took = self.speed.read_time(read.length, &mut self.random);
@@ -257,13 +255,13 @@ impl Disk {
 
     /// Queues a snapshot chunk on the core's snapshot task; `SnapshotWritten` or `SnapshotFailed` follows.
     pub fn write_snapshot(&mut self, now: Time, core: CoreId, write: SnapshotWrite) {
-        self.core_mut(core).snapshots.push(SnapshotTask::Write(write));
+        self.core_mut(core).snapshots.tasks.push_back(SnapshotTask::Write(write));
         self.start_snapshot_task(now, core);
     }
 
     /// Queues the removal of a group's snapshots; `SnapshotsRemoved` follows.
     pub fn remove_snapshots(&mut self, now: Time, core: CoreId, group: GroupId) {
-        self.core_mut(core).snapshots.push(SnapshotTask::Remove(group));
+        self.core_mut(core).snapshots.tasks.push_back(SnapshotTask::Remove(group));
         self.start_snapshot_task(now, core);
     }
 
@@ -338,12 +336,8 @@ impl Disk {
         self.dir_layouts.get_mut(&self.current_layout).map(Vec::as_mut_slice).unwrap_or_default()
     }
 
-    fn segment_file(&self, core: CoreId, segment: SegmentId) -> FileId {
-        self.core(core).segments.file(segment)
-    }
-
     fn file_of(&mut self, core: CoreId, segment: SegmentId) -> &mut contents::FileContents {
-        let file = self.segment_file(core, segment);
+        let file = self.core(core).segments.file(segment);
         self.core_mut(core).volume.file_mut(file)
     }
 }
@@ -407,13 +401,9 @@ impl Disk {
         let copy =
             |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
         let layouts = self.dir_layouts.iter();
-        DiskContents {
-            root_dir: self.root_dir.clone(),
-            dir_layouts: layouts
-                .map(|(&id, cores)| (id, cores.iter().map(copy).collect()))
-                .collect(),
-            current_layout: self.current_layout,
-        }
+        let dir_layouts = layouts.map(|(&id, it)| (id, it.iter().map(copy).collect())).collect();
+        let (root_dir, current_layout) = (self.root_dir.clone(), self.current_layout);
+        DiskContents { root_dir, dir_layouts, current_layout }
     }
 
     /// Stalls or resumes all disk operations.

@@ -34,10 +34,8 @@ impl World {
         for &id in &nodes {
             self.kill(id);
             self.restart_in(CLUSTER_DOWNTIME, id);
-            logs.insert(
-                id,
-                self.open_offline(id).iter().flat_map(OfflineCore::survivors).collect(),
-            );
+            let cores = self.open_offline(id);
+            logs.insert(id, cores.iter().flat_map(OfflineCore::survivors).collect());
         }
         let could_win = |own: &Survivor| {
             let replicas = logs.values().flatten().filter(|it| it.group == own.group);

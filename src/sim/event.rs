@@ -14,33 +14,22 @@ pub(super) enum Event {
     /// A message from another core of the same process arrives.
     CoreMessage(CoreAddress, Box<InboxItem>),
     /// A process's periodic timer fires.
-    Tick {
-        node: NodeId,
-        process_id: Pid,
-    },
+    Tick { node: NodeId, process_id: Pid },
     /// A disk operation completes. Ignored if the disk's deadline has changed.
-    DiskCompletion {
-        node: NodeId,
-        at: Time,
-    },
+    DiskCompletion { node: NodeId, at: Time },
     /// A client's timer fires. Ignored if the client has reset it.
-    Timer {
-        client: u64,
-        at: Time,
-    },
+    Timer { client: u64, at: Time },
     /// A node's process is started, if none runs.
-    StartNode {
-        node: NodeId,
-    },
+    StartNode { node: NodeId },
     /// A process that is shutting down exits, if it is still running.
-    StopNode {
-        node: NodeId,
-        process_id: Pid,
-    },
+    StopNode { node: NodeId, process_id: Pid },
     /// Flapping links are cut again.
     CutLinks(Vec<Route>),
+    /// A random fault of this kind starts.
     InjectFault(Fault),
+    /// A temporary fault ends.
     EndFault(FaultEnd),
+    /// The nodes with damaged disks are checked for completed repairs.
     CheckRepairs,
     /// The simulated operator retries pending shard map changes.
     PollMapAdmin,

@@ -146,12 +146,8 @@ impl Process {
             io.env.trace.log(io.env.now, || format!("{me} {core} goes by epoch {}", map.epoch));
             // The map must already be stored: a node that restarted with an older map could undo its own actions.
             if let Ok(kept) = io.disk.stored_map() {
-                let kept = kept.map(|kept| kept.epoch);
-                assert!(
-                    kept >= Some(map.epoch),
-                    "{me} uses epoch {}, and has kept {kept:?}",
-                    map.epoch
-                );
+                let (epoch, kept) = (map.epoch, kept.map(|kept| kept.epoch));
+                assert!(kept >= Some(epoch), "{me} uses epoch {epoch}, and has kept {kept:?}");
             }
             io.env.record_map(map.clone());
             own.peering.adopt_map(now, map);
@@ -178,9 +174,15 @@ impl Process {
         let true_now = io.env.now;
         match effect {
             Effect::SendToPeer(send) => self.send_to_peer(core, io, send),
-            Effect::SendToCore(CoreSend { to, message }) => {
-                self.send_to_core(core, io, to, message)
-            }
+            Effect::SendToCore(CoreSend { to, message }) => match message {
+                CoreMessage::Request { connection, frame } if self.core_queues_full => {
+                    self.core(core).step(io.now, Input::NotForwarded { connection, frame: &frame });
+                }
+                message => {
+                    let item = InboxItem::Input(Input::CoreMessage { from: core, message });
+                    io.env.send_to_core(self.address(to), item);
+                }
+            },
             Effect::Reply(Reply { connection, bytes }) => {
                 self.send_bytes(io.env, wire_of(connection), &bytes);
             }
@@ -210,28 +212,6 @@ impl Process {
                 io.disk.write_snapshot(true_now, core, write);
             }
             Effect::RemoveSnapshots(group) => io.disk.remove_snapshots(true_now, core, group),
-        }
-    }
-
-    fn send_to_core(
-        &mut self,
-        core: CoreId,
-        io: &mut IoContext<'_>,
-        to: CoreId,
-        message: CoreMessage,
-    ) {
-        match message {
-            CoreMessage::Request { connection, frame } if self.core_queues_full => {
-                let input = Input::NotForwarded { connection, frame: &frame };
-                self.core(core).step(io.now, input);
-            }
-            message => {
-                let place = self.address(to);
-                io.env.send_to_core(
-                    place,
-                    InboxItem::Input(Input::CoreMessage { from: core, message }),
-                );
-            }
         }
     }
 }

@@ -8,7 +8,7 @@ use sunstar_reactor::Input;
 use super::clock::ACCURATE_RATE;
 use super::disk::WriteFault;
 use super::event::{Event, FaultEnd, Pid};
-use super::fault_mix::period;
+use super::fault_mix::{DATA_LOSS_FAULTS, MAP_CHANGE_FAULTS, period};
 use super::faults::{Fault, FaultCounts};
 use super::inbox::InboxItem;
 use super::network::PacketFaults;
@@ -93,11 +93,10 @@ impl World {
     }
 
     fn heal_node(&mut self, id: NodeId) {
-        let fault_ends =
-            [FaultEnd::FreeDiskSpace(id), FaultEnd::ResumeDisk(id), FaultEnd::RestoreDiskSpeed(id)];
-        for fault_end in fault_ends.into_iter().chain([FaultEnd::UnblockCoreQueues(id)]) {
-            self.end_fault(fault_end);
-        }
+        self.end_fault(FaultEnd::FreeDiskSpace(id));
+        self.end_fault(FaultEnd::ResumeDisk(id));
+        self.end_fault(FaultEnd::RestoreDiskSpeed(id));
+        self.end_fault(FaultEnd::UnblockCoreQueues(id));
         self.resume(id, None);
         let Self { nodes, env, spec, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
@@ -215,17 +214,10 @@ impl World {
             }
             Fault::WriteError => self.inject_write_error(id),
             Fault::Transfer | Fault::Reconfigure => self.change_random_group(fault, id),
-            Fault::Join | Fault::Leave | Fault::Move | Fault::AddNode | Fault::Drain => {
-                self.random_map_change(fault);
-            }
+            _ if MAP_CHANGE_FAULTS.contains(&fault) => self.random_map_change(fault),
             Fault::MeshFull => self.block_core_forwarding(id),
             Fault::CoresChange => self.change_cores(id),
-            Fault::BitRot
-            | Fault::SectorUnreadable
-            | Fault::WriteLost
-            | Fault::WriteMisdirected
-            | Fault::DiskForgot
-            | Fault::DiskLost => self.damage_disk(fault, id),
+            _ if DATA_LOSS_FAULTS.contains(&fault) => self.damage_disk(fault, id),
             follows => unreachable!("{follows} follows from others"),
         }
     }
@@ -276,7 +268,7 @@ impl World {
             return self.kill(id);
         }
         if let Some(process) = &mut self.node_mut(id).process {
-            process.crash_after(after);
+            process.crash_countdown = Some(after);
         }
     }
 
@@ -322,9 +314,8 @@ impl World {
             process.push_input(env, core, InboxItem::Input(Input::HandOverLeadership));
         }
         env.trace.log(env.now, || format!("{id} is to stop in {long}"));
-        process.begin_shutdown();
-        let process_id = process.id;
-        env.schedule_in(long, Event::StopNode { node: id, process_id });
+        process.is_shutting_down = true;
+        env.schedule_in(long, Event::StopNode { node: id, process_id: process.id });
         self.fault_counts.increment(Fault::Stop);
     }
 
@@ -404,17 +395,12 @@ impl World {
     }
 
     fn pick_target_node(&mut self, fault: Fault) -> NodeId {
-        let (members, movers) = (self.members(), self.migration_leaders());
+        // The running leaders of groups with migrating slots are good fault targets.
+        let (members, mut movers) = (self.members(), self.invariants.migration_leaders());
+        movers.retain(|id| self.nodes[id].process.is_some());
         let random = self.fault_mix.rng_for(fault);
         let among = if random.bool() && !movers.is_empty() { movers } else { members };
         random.choice(among).expect("a cluster has members")
-    }
-
-    /// Returns the running leaders of groups with migrating slots, which are good fault targets.
-    fn migration_leaders(&self) -> Vec<NodeId> {
-        let mut movers = self.invariants.migration_leaders();
-        movers.retain(|id| self.nodes[id].process.is_some());
-        movers
     }
 
     /// The nodes that belong to the cluster, running or not.

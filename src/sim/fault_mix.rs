@@ -77,7 +77,7 @@ pub(super) const DATA_LOSS_FAULTS: &[Fault] = &[
 ];
 
 /// The faults that change the shard map. Each moves thousands of slots, and makes a run ten times slower.
-const MAP_CHANGE_FAULTS: &[Fault] =
+pub(super) const MAP_CHANGE_FAULTS: &[Fault] =
     &[Fault::Join, Fault::Leave, Fault::Move, Fault::AddNode, Fault::Drain];
 
 const MAP_CHANGES_ONE_IN: u32 = 4;

@@ -143,10 +143,8 @@ impl Process {
                 self.close(core, io, wire_of(connection));
             }
             Output::ToCore { core: to, message } => {
-                io.env.send_to_core(
-                    self.address(CoreId(to)),
-                    InboxItem::Gateway(core, Box::new(message)),
-                );
+                let item = InboxItem::Gateway(core, Box::new(message));
+                io.env.send_to_core(self.address(CoreId(to)), item);
             }
             Output::PauseKeyRemoval { until } => {
                 self.core(core).step(io.now, Input::ClientsPaused { until });

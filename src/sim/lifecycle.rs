@@ -4,11 +4,11 @@
 //! retire, boot again with their old flags, lose their disks or go back to a copy, and a cluster is rebuilt. Nodes find
 //! their cluster by the server's own `Bootstrap`, and both clusters number their nodes from 1.
 //!
-//! Each episode harms at most a minority of every group that has keys. So a life demands that:
+//! Each scenario harms at most a minority of every group that has keys. So a life demands that:
 //!
 //! - no acknowledged write is lost, and no client is answered by another cluster or by a group that restarted empty
 //!   (`clients`);
-//! - no member stops, and after each episode every member is ready, has caught up and serves all keys (`health`).
+//! - no member stops, and after each scenario every member is ready, has caught up and serves all keys (`health`).
 //!
 //! Deliberately absent: the admin port. `operator` gives the reactors the requests that `ctl` and `--join` would send.
 

@@ -10,8 +10,8 @@
 //! | nothing runs twice, or in part | both keys have one byte, or neither has any |
 //! | a refused call changed nothing | if every attempt was refused, neither has any |
 //!
-//! Native trials share their frames with the commands of a busy client. `run::limit_tester` sends them, and `run::memory`
-//! fills the memory.
+//! Native trials share their frames with the commands of a busy client. `run::limit_tester` sends them, and
+//! `run::memory` fills the memory.
 
 mod payload;
 

@@ -71,12 +71,11 @@ enum AdminAction {
 
 impl MapAdmin {
     pub(super) fn new(random: fastrand::Rng) -> Self {
-        let (tasks, used_slots) = Default::default();
         Self {
-            tasks,
+            tasks: BTreeMap::new(),
             last_id: 0,
             is_polling: false,
-            used_slots,
+            used_slots: Vec::new(),
             confirmed_changes: 0,
             epoch: 0,
             random,
@@ -124,9 +123,7 @@ impl World {
 
     pub(super) fn describe_admin_tasks(&self) -> Vec<String> {
         let tasks = self.map_admin.tasks.values();
-        tasks
-            .map(|task| format!("wanted: {:?}, asked {} times", task.action, task.attempts))
-            .collect()
+        tasks.map(|it| format!("wanted: {:?}, asked {} times", it.action, it.attempts)).collect()
     }
 
     pub(super) fn random_map_change(&mut self, fault: Fault) {
@@ -192,19 +189,15 @@ impl World {
                 AdminAction::StartNode(id) => self.start_added_node(number, id),
             }
         }
-        self.schedule_map_admin();
+        let MapAdmin { tasks, is_polling, .. } = &mut self.map_admin;
+        if !tasks.is_empty() && !std::mem::replace(is_polling, true) {
+            self.env.schedule_in(RETRY_INTERVAL, Event::PollMapAdmin);
+        }
     }
 
     pub(super) fn on_map_admin_timer(&mut self) {
         self.map_admin.is_polling = false;
         self.poll_map_admin();
-    }
-
-    fn schedule_map_admin(&mut self) {
-        let MapAdmin { tasks, is_polling, .. } = &mut self.map_admin;
-        if !tasks.is_empty() && !std::mem::replace(is_polling, true) {
-            self.env.schedule_in(RETRY_INTERVAL, Event::PollMapAdmin);
-        }
     }
 
     /// Sends a request to the shard master through a random running node.
@@ -213,30 +206,20 @@ impl World {
         let running: Vec<NodeId> =
             running.map(|node| node.id).filter(|&id| self.fault_targets.is_reachable(id)).collect();
         let Some(recipient) = self.map_admin.random.choice(running) else { return };
-        let Self { nodes, env, map_admin, .. } = self;
-        let process = nodes.get_mut(&recipient).and_then(|node| node.process.as_mut());
-        let Some(process) = process else { return };
-        env.trace.log(env.now, || format!("{recipient} is asked for {operation:?}"));
+        self.env.trace.log(self.env.now, || format!("{recipient} is asked for {operation:?}"));
         let ticket = REQUEST_ID_TAG | number;
-        process.push_input(
-            env,
-            CoreId(0),
-            InboxItem::Input(Input::Placement { ticket, operation }),
-        );
-        map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
+        self.send_input(recipient, CoreId(0), Input::Placement { ticket, operation });
+        self.map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
     }
 
     fn collect_map_responses(&mut self) {
         let mut answers = Vec::new();
         for node in self.nodes.values_mut() {
-            let responses =
-                node.replies.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0);
-            answers
-                .extend(responses.map(|answer| (answer.ticket & !REQUEST_ID_TAG, answer.answer)));
+            answers.extend(node.replies.extract_if(.., |it| it.ticket & REQUEST_ID_TAG != 0));
         }
-        for (number, answer) in answers {
-            if let AdminOutcome::Placement(answer) = answer {
-                self.handle_map_response(number, answer);
+        for response in answers {
+            if let AdminOutcome::Placement(answer) = response.answer {
+                self.handle_map_response(response.ticket & !REQUEST_ID_TAG, answer);
             }
         }
     }
@@ -350,10 +333,8 @@ impl World {
                 })
             }
             Fault::Leave => {
-                let random = self.fault_mix.rng_for(fault);
-                let group = random.choice(staying.iter().copied());
-                let groups = group.filter(|_| staying.len() > 1).into_iter().collect::<Vec<_>>();
-                (!groups.is_empty()).then_some(PlacementOperation::Leave { groups })
+                let group = *self.fault_mix.rng_for(fault).choice(&staying)?;
+                (staying.len() > 1).then(|| PlacementOperation::Leave { groups: vec![group] })
             }
             Fault::Move => self.random_move(&map, &staying),
             Fault::AddNode => self.add_node(),
@@ -361,8 +342,7 @@ impl World {
                 let busy = self.map_admin.has_pending(|operation| {
                     matches!(operation, PlacementOperation::RemoveNode { .. })
                 });
-                let random = self.fault_mix.rng_for(fault);
-                let node = random.choice(hosts.iter().copied())?;
+                let node = *self.fault_mix.rng_for(fault).choice(&hosts)?;
                 (hosts.len() > DEFAULT_REPLICAS && !busy)
                     .then_some(PlacementOperation::Drain { node })
             }

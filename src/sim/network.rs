@@ -329,10 +329,7 @@ impl Network {
             return None;
         }
         let (_, packet) = stream.packets.pop_front()?;
-        if connection.closed[side.index()] {
-            return None;
-        }
-        Some(Delivery { wire, side, host, packet })
+        (!connection.closed[side.index()]).then_some(Delivery { wire, side, host, packet })
     }
 }
 
@@ -356,19 +353,14 @@ mod tests {
     const HOST_A: NodeId = NodeId(1);
     const HOST_B: NodeId = NodeId(2);
 
-    fn new_network(is_degraded: bool) -> Network {
-        Network::new(LinkQuality::healthy(), is_degraded, fastrand::Rng::with_seed(1))
+    fn new_network(is_lossy: bool) -> Network {
+        Network::new(LinkQuality::healthy(), is_lossy, fastrand::Rng::with_seed(1))
     }
 
     /// Returns the first byte of each packet that reaches `side` by `until`.
     fn received(network: &mut Network, until: u64, side: Side) -> Vec<u8> {
-        let mut arrived = Vec::new();
-        while let Some(delivery) = network.poll(Time(until)) {
-            if delivery.side == side {
-                arrived.extend(delivery.packet.bytes().first());
-            }
-        }
-        arrived
+        let arrived = std::iter::from_fn(|| network.poll(Time(until))).filter(|it| it.side == side);
+        arrived.filter_map(|it| it.packet.bytes().first().copied()).collect()
     }
 
     fn send_ten_packets(network: &mut Network, now: u64) -> WireId {

@@ -133,15 +133,10 @@ impl Node {
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, spec, &map, &superblock);
-            let peering = Peering::new(
-                now,
-                peering_settings(self, &config),
-                map.clone(),
-                stored_incarnations(&self.disk),
-            );
-            let transport = env
-                .gateway_config
-                .map(|gateways| gateways.open(&config, self.id, map.clone(), now));
+            let settings = peering_settings(self, &config);
+            let peering = Peering::new(now, settings, map.clone(), stored_incarnations(&self.disk));
+            let transport =
+                env.gateway_config.map(|it| it.open(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(spec.limits);
             reactor.record_cpu_wait(spec.cpu_wait);
@@ -181,10 +176,8 @@ impl Node {
     ) -> Result<Vec<OfflineCore>, StartError> {
         let RecoveredDisk { superblock, map, cores, .. } = self.open_disk(spec)?;
         let config = |core| self.config(CoreId(core), self.time(env), spec, &map, &superblock);
-        (0..)
-            .zip(cores)
-            .map(|(core, found)| Ok(OfflineCore::recover(config(core), found)?))
-            .collect()
+        let recover = |(core, found)| Ok(OfflineCore::recover(config(core), found)?);
+        (0..).zip(cores).map(recover).collect()
     }
 
     fn open_disk(&mut self, spec: &Spec) -> Result<RecoveredDisk, OpenError> {
@@ -237,8 +230,8 @@ impl Node {
     }
 
     /// Sets the next process's core count, and whether it crashes while moving groups between cores.
-    pub(super) fn set_core_count(&mut self, smp: u16, dies_on_the_way: bool) {
-        (self.core_count, self.crashes_in_reshard) = (smp, dies_on_the_way);
+    pub(super) fn set_core_count(&mut self, smp: u16, crashes_in_reshard: bool) {
+        (self.core_count, self.crashes_in_reshard) = (smp, crashes_in_reshard);
     }
 
     /// Returns the node's process and its I/O context, unless it is stopped or paused.
@@ -248,7 +241,7 @@ impl Node {
     ) -> Option<(&'a mut Process, IoContext<'a>)> {
         let (now, wall_offset) = (self.time(env), self.clock.wall_offset());
         let Self { process, disk, replies, .. } = self;
-        let process = process.as_mut().filter(|process| !process.is_paused())?;
+        let process = process.as_mut().filter(|process| !process.is_paused)?;
         Some((process, IoContext { env, disk, admin_responses: replies, now, wall_offset }))
     }
 
@@ -339,7 +332,7 @@ impl Node {
     }
 
     /// Returns the running process if its ID is `pid`.
-    fn process_with_id(&mut self, pid: Pid) -> Option<&mut Process> {
+    pub(super) fn process_with_id(&mut self, pid: Pid) -> Option<&mut Process> {
         self.process.as_mut().filter(|process| process.id == pid)
     }
 
@@ -379,8 +372,7 @@ impl Node {
         let is_target = process_id.is_none_or(|process_id| process.id == process_id);
         if is_target && process.resume(env) {
             env.trace.log(env.now, || format!("{id} goes on"));
-            let process_id = process.id;
-            env.schedule_in(Micros(1), Event::Tick { node: *id, process_id });
+            env.schedule_in(Micros(1), Event::Tick { node: *id, process_id: process.id });
         }
     }
 
@@ -405,18 +397,6 @@ impl Node {
             schedule_disk(self.id, &self.disk, env);
         }
         outcome
-    }
-
-    pub(super) fn deliver_to_core(
-        &mut self,
-        env: &mut Environment,
-        pid: Pid,
-        core: CoreId,
-        item: InboxItem,
-    ) {
-        if let Some(process) = self.process_with_id(pid) {
-            process.push_input(env, core, item);
-        }
     }
 
     /// Runs the process's periodic timer, and schedules the next tick.
@@ -507,9 +487,7 @@ mod tests {
     #[test]
     fn a_stale_turn_is_ignored_after_a_restart_with_fewer_cores() {
         let id = NodeId(1);
-        let mut spec = Spec::small(1, 1);
-        spec.cores = vec![3];
-        let mut world = World::new(7, spec);
+        let mut world = World::new(7, Spec { cores: vec![3], ..Spec::small(1, 1) });
         let step_until = |world: &mut World, done: &dyn Fn(&Node) -> bool| {
             while !done(&world.nodes[&id]) {
                 world.step();

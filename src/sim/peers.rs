@@ -33,18 +33,14 @@ impl Process {
                 Output::Broadcast(update) => {
                     out.trace.log(out.now, || format!("{me} announces {update:?}"));
                     for other in (0..self.core_count()).map(CoreId).filter(|&other| other != core) {
-                        out.send_to_core(
-                            self.address(other),
-                            InboxItem::PeerUpdate(update.clone()),
-                        );
+                        let item = InboxItem::PeerUpdate(update.clone());
+                        out.send_to_core(self.address(other), item);
                     }
                 }
                 Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
                     self.core(core).step(now, Input::NodeUp { node, incarnation, is_first, smp });
                 }
-                Output::NodeDown(node) => {
-                    self.core(core).step(now, Input::NodeDown { node });
-                }
+                Output::NodeDown(node) => self.core(core).step(now, Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.core(core).step(now, Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
                     self.core(core).step(now, Input::MapReceived { epoch, bytes: &bytes });

@@ -282,40 +282,36 @@ fn client_options(random: &mut fastrand::Rng, election_timeout: Micros) -> Optio
 
 impl fmt::Display for RunPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { spec: shape, workload, client_options, fault_time, .. } = self;
-        let cores: Vec<String> = shape.cores.iter().map(u16::to_string).collect();
+        let Self { spec, workload, client_options, fault_time, .. } = self;
+        let cores: Vec<String> = spec.cores.iter().map(u16::to_string).collect();
         write!(
             f,
             "{} nodes of {} cores, {} groups with {}, election timeout {} ms, {}, segments of {} KiB, {} keys, \
              {} clients with {} commands each at a time and {} ms of patience, {} s of faults{}{}, \
              {} KiB of memory, replies of {} KiB, {} instructions in slices of {}",
-            shape.cores.len(),
+            spec.cores.len(),
             cores.join("+"),
-            shape.groups,
-            if shape.lanes > 1 {
-                format!("up to {} lanes", shape.lanes)
-            } else {
-                "one lane".into()
-            },
-            shape.election_timeout.0 / 1_000,
-            if shape.lease.is_some() { "leases" } else { "no leases" },
-            shape.segment_bytes >> 10,
+            spec.groups,
+            if spec.lanes > 1 { format!("up to {} lanes", spec.lanes) } else { "one lane".into() },
+            spec.election_timeout.0 / 1_000,
+            if spec.lease.is_some() { "leases" } else { "no leases" },
+            spec.segment_bytes >> 10,
             workload.keys().count(),
             workload.clients,
             workload.outstanding_max,
             client_options.operation_timeout.0 / 1_000,
             fault_time.0 / 1_000_000,
-            if shape.lossy_links { ", harsh links" } else { "" },
+            if spec.lossy_links { ", harsh links" } else { "" },
             match self.gateway_config {
-                Some(_) if shape.gathers_slots => ", forwarded Redis clients, gathered slots",
+                Some(_) if spec.gathers_slots => ", forwarded Redis clients, gathered slots",
                 Some(GatewayConfig { forwards_commands: true, .. }) => ", forwarded Redis clients",
                 Some(_) => ", redirected Redis clients",
                 None => "",
             },
-            shape.memory_max >> 10,
-            shape.limits.reply_max >> 10,
-            shape.limits.work_max,
-            shape.limits.slice_work,
+            spec.memory_max >> 10,
+            spec.limits.reply_max >> 10,
+            spec.limits.work_max,
+            spec.limits.slice_work,
         )
     }
 }

@@ -3,9 +3,9 @@
 //!
 //! | probe | guarantee |
 //! |---|---|
-//! | availability | a write gets done while a fault lasts, wherever the slot is on its way |
+//! | availability | a write succeeds during a lasting fault, at any stage of its slot's migration |
 //! | TTL | a key with `PX n` lives n ms of true time, whatever clocks show and wherever its slot goes |
-//! | watch | `EXEC` fails if and only if the watched key was changed, even if it came and went |
+//! | watch | `EXEC` fails if and only if the watched key was changed, even if it was created and deleted again |
 //! | expiry cleanup | keys that have expired take no memory for long |
 
 use sunstar_base::call::call_of;
@@ -54,32 +54,22 @@ pub(super) struct Probe {
 #[derive(Clone, Debug)]
 enum ProbeStep {
     /// A write that checks availability. Its deadline counts from `required_since`, when its slot had to be available.
-    Write {
-        required_since: Time,
-    },
-    Set {
-        ttl: Micros,
-        prior_downtime: Micros,
-    },
+    Write { required_since: Time },
+    /// Sets a key with a TTL. `prior_downtime` is the total time for which its slot has been unserved so far.
+    Set { ttl: Micros, prior_downtime: Micros },
     /// Reads a key that must expire within `expiry_range`, plus any time for which its slot was frozen for migration.
-    Get {
-        expiry_range: (Time, Time),
-        prior_downtime: Micros,
-    },
+    Get { expiry_range: (Time, Time), prior_downtime: Micros },
+    /// Creates the key that will be watched.
     CreateKey,
-    Watch {
-        exists: bool,
-    },
-    InterfereWithWatch {
-        exists: bool,
-        version: Vec<u8>,
-        changes_key: bool,
-    },
-    Exec {
-        version: Vec<u8>,
-        key_changed: bool,
-    },
+    /// Reads the key's version with `WATCH`.
+    Watch { exists: bool },
+    /// Sends a write that changes the watched key only if `changes_key` is set.
+    InterfereWithWatch { exists: bool, version: Vec<u8>, changes_key: bool },
+    /// Sends a transaction, which must abort exactly if the watched key changed.
+    Exec { version: Vec<u8>, key_changed: bool },
+    /// Sets many keys that expire at once.
     SetExpiringKeys,
+    /// Counts the slot's keys, to check that the expired ones were removed.
     CountKeys,
 }
 
@@ -133,11 +123,8 @@ impl Probe {
             }
             ProbeStep::CountKeys => call_of(["COUNTSLOT"]),
         };
-        Some((
-            self.key.clone(),
-            call,
-            matches!(self.step, ProbeStep::Get { .. } | ProbeStep::CountKeys),
-        ))
+        let reads = matches!(self.step, ProbeStep::Get { .. } | ProbeStep::CountKeys);
+        Some((self.key.clone(), call, reads))
     }
 
     /// Fails if a write that must succeed is overdue.
@@ -176,10 +163,8 @@ impl Probe {
             (ProbeStep::Set { ttl, prior_downtime }, Some(Reply::Simple(_))) => {
                 ProbeStep::Get { expiry_range: (self.sent_at + ttl, now + ttl), prior_downtime }
             }
-            (
-                step @ ProbeStep::Get { expiry_range: (_, last), prior_downtime },
-                Some(Reply::Bulk(_)),
-            ) => {
+            (step @ ProbeStep::Get { expiry_range, prior_downtime }, Some(Reply::Bulk(_))) => {
+                let (_, last) = expiry_range;
                 let moving = Micros(self.slot_downtime(world).0 - prior_downtime.0);
                 if self.sent_at > last + moving + TTL_TOLERANCE {
                     let overdue = self.sent_at.since(last);

@@ -32,9 +32,9 @@ pub(super) struct Process {
     pub(super) sockets: VecMap<WireId, Socket>,
     worked_since_tick: bool,
     /// Whether the process is paused, as by SIGSTOP. Incoming data waits in its sockets.
-    is_paused: bool,
+    pub(super) is_paused: bool,
     /// The number of I/O actions left before an injected crash.
-    crash_countdown: Option<u32>,
+    pub(super) crash_countdown: Option<u32>,
     pub(super) is_shutting_down: bool,
     /// Whether the queues between cores are full, so that client commands cannot be forwarded.
     pub(super) core_queues_full: bool,
@@ -175,19 +175,6 @@ impl Process {
         std::mem::take(&mut self.is_paused)
     }
 
-    pub(super) fn is_paused(&self) -> bool {
-        self.is_paused
-    }
-
-    /// Makes the process crash after `after` more I/O actions.
-    pub(super) fn crash_after(&mut self, after: u32) {
-        self.crash_countdown = Some(after);
-    }
-
-    pub(super) fn begin_shutdown(&mut self) {
-        self.is_shutting_down = true;
-    }
-
     /// Whether a shutdown or an injected crash is pending.
     pub(super) fn will_exit(&self) -> bool {
         self.is_shutting_down || self.crash_countdown.is_some()
@@ -195,14 +182,9 @@ impl Process {
 
     /// Counts one I/O action, and returns whether the process must crash instead of performing it.
     pub(super) fn count_down_to_crash(&mut self) -> bool {
-        match &mut self.crash_countdown {
-            Some(0) => true,
-            Some(after) => {
-                *after -= 1;
-                false
-            }
-            None => false,
-        }
+        let is_due = self.crash_countdown == Some(0);
+        self.crash_countdown = self.crash_countdown.map(|left| left.saturating_sub(1));
+        is_due
     }
 }
 

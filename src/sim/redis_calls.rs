@@ -176,8 +176,7 @@ impl RedisCall {
             reply => reply,
         };
         let make_outcome = |effect, number, value: &'a [u8]| {
-            let place = applied.place;
-            Some(Outcome::Applied(Applied { effect, number, value, place }))
+            Some(Outcome::Applied(Applied { effect, number, value, place: applied.place }))
         };
         match (&self.operation, reply) {
             (Operation::Get, Reply::Bulk(value)) => make_outcome(Effect::Done, 0, value),
@@ -195,14 +194,11 @@ impl RedisCall {
             }
             (Operation::Delete, Reply::Integer(1)) => make_outcome(Effect::Done, 1, b""),
             (Operation::Increment { .. }, Reply::Error(text)) => {
-                let overflow = text.ends_with("would overflow");
-                let not_a_number = text.starts_with("ERR value is not an integer");
-                let refused = |rejection| Some(Outcome::Rejected(rejection));
-                match (overflow, not_a_number) {
-                    (true, _) => refused(Rejection::Overflow),
-                    (_, true) => refused(Rejection::NotANumber),
-                    _ => None,
+                if text.ends_with("would overflow") {
+                    return Some(Outcome::Rejected(Rejection::Overflow));
                 }
+                let not_a_number = text.starts_with("ERR value is not an integer");
+                not_a_number.then_some(Outcome::Rejected(Rejection::NotANumber))
             }
             _ => None,
         }

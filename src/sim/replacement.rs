@@ -12,7 +12,6 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
 
-use super::inbox::InboxItem;
 use super::world::World;
 
 /// The request ID bit that marks admin requests for node replacement.
@@ -56,8 +55,7 @@ impl ReportedMemberships {
 impl World {
     /// Advances the replacement of a node's disk, and returns whether it is complete.
     pub(super) fn replace_disk(&mut self, node: NodeId) -> bool {
-        let process = self.nodes.get(&node).and_then(|node| node.process.as_ref());
-        let Some(incarnation) = process.map(|process| process.incarnation) else { return false };
+        let Some(incarnation) = self.incarnation_of(node) else { return false };
         let groups = self.env.map.all_groups().filter(|group| group.members.contains(&node));
         let groups: Vec<GroupId> = groups.map(|group| group.id).collect();
         for &group in &groups {
@@ -88,8 +86,7 @@ impl World {
     /// Records the groups' responses to replacement requests.
     pub(super) fn collect_memberships(&mut self) {
         for node in self.nodes.values_mut() {
-            for answer in node.replies.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0)
-            {
+            for answer in node.replies.extract_if(.., |it| it.ticket & REQUEST_ID_TAG != 0) {
                 if let AdminOutcome::Group(Ok(members)) = answer.answer {
                     self.repairs.replacements.record_members(members);
                 }
@@ -101,15 +98,8 @@ impl World {
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect();
         let Some(recipient) = self.repairs.random.choice(running) else { return };
-        let Self { nodes, env, .. } = self;
-        let process = nodes.get_mut(&recipient).and_then(|node| node.process.as_mut());
-        let Some(process) = process else { return };
-        let core = ShardMap::home_core(group, process.core_count());
+        let core = ShardMap::home_core(group, self.nodes[&recipient].core_count());
         let ticket = REQUEST_ID_TAG | u64::from(group.0);
-        process.push_input(
-            env,
-            core,
-            InboxItem::Input(Input::AdminGroup { ticket, group, operation }),
-        );
+        self.send_input(recipient, core, Input::AdminGroup { ticket, group, operation });
     }
 }

@@ -16,13 +16,10 @@ pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeS
     let usage = replicas.filter(|it| it.leads && it.group.lane() == 0).map(|replica| {
         let members = map.group(replica.group).into_iter().flat_map(|it| &it.members);
         let reached = members.copied().filter(|it| peers.get(it).is_none_or(|peer| peer.up));
+        let is_settled = replica.arriving_slots + replica.leaving_slots == 0;
         GroupUsage {
             group: replica.group,
-            epoch: if replica.arriving_slots + replica.leaving_slots == 0 {
-                replica.epoch
-            } else {
-                0
-            },
+            epoch: if is_settled { replica.epoch } else { 0 },
             reached: reached.collect(),
             parts: range_usages(replica.group, &ranges),
         }
@@ -40,9 +37,8 @@ fn range_usages(group: GroupId, ranges: &[SlotRange]) -> Vec<RangeUsage> {
     };
     let owned = ranges.iter().copied().filter(|range| range.2 == group);
     let runs = owned.flat_map(|(first, last, _)| {
-        (first..=last)
-            .step_by(SLOTS_PER_RANGE.into())
-            .map(move |at| (at, last.min(at + SLOTS_PER_RANGE - 1)))
+        let starts = (first..=last).step_by(SLOTS_PER_RANGE.into());
+        starts.map(move |at| (at, last.min(at + SLOTS_PER_RANGE - 1)))
     });
     runs.map(part).collect()
 }

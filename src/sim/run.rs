@@ -31,8 +31,6 @@ use sunstar_client::Options;
 use sunstar_history::Outcome;
 
 use self::limit_tester::{HASH_TAGS, LimitTester};
-use self::spreading::LoadReporter;
-use self::supervision::StateReporter;
 use super::client::{Client, Records};
 use super::faults::{Fault, FaultCounts};
 use super::lasting_fault::{LastingFault, LastingFaultInjector};
@@ -109,8 +107,8 @@ struct Run<'a, 'b> {
     bank: Bank,
     pipeline_checker: PipelineChecker,
     fuzzers: Fuzzers,
-    load_reporter: LoadReporter,
-    state_reporter: StateReporter,
+    next_load_report_at: Time,
+    next_state_report_at: Time,
     /// The mean pause of the bank workload's clients, during the phase in which only they are active.
     bank_pause_us: Option<u64>,
     tester: LimitTester,
@@ -175,8 +173,8 @@ impl<'a, 'b> Run<'a, 'b> {
             bank: Bank::default(),
             pipeline_checker: PipelineChecker::default(),
             fuzzers: Fuzzers::default(),
-            load_reporter: LoadReporter::default(),
-            state_reporter: StateReporter::default(),
+            next_load_report_at: Time(0),
+            next_state_report_at: Time(0),
             bank_pause_us: None,
             tester: LimitTester::new(LIMIT_TEST_CLIENT, tester_random),
             observations: Observations::default(),
@@ -219,8 +217,7 @@ impl<'a, 'b> Run<'a, 'b> {
 
     fn run_fault_phase(&mut self) -> Result<(), Failure> {
         let faults_end = Time(self.plan.fault_time.0);
-        let faults =
-            self.limits.faults_until.map_or(faults_end, |until| Time(until.0).min(faults_end));
+        let faults = self.limits.faults_until.map_or(faults_end, |it| Time(it.0).min(faults_end));
         self.is_load_on = true;
         if let Some(changes) = self.limits.map_changes {
             self.world.start_map_churn(&self.limits.without);
@@ -310,12 +307,11 @@ impl<'a, 'b> Run<'a, 'b> {
         while self.is_load_on && self.clients.len() < self.plan.workload.clients {
             let lifetime = self.random.u64(0..=2 * self.plan.client_lifetime.0);
             let number = self.add_client(self.plan.client_options, now + Micros(lifetime));
-            self.client(number).activate();
+            self.client(number).is_active = true;
             self.poll_client(number)?;
         }
-        if self.is_load_on
-            && self.random.u64(0..=self.plan.client_lifetime.0 / ROUND_INTERVAL.0) == 0
-        {
+        let lifetime_rounds = self.plan.client_lifetime.0 / ROUND_INTERVAL.0;
+        if self.is_load_on && self.random.u64(0..=lifetime_rounds) == 0 {
             return self.stop_random_client(now);
         }
         Ok(())
@@ -337,7 +333,7 @@ impl<'a, 'b> Run<'a, 'b> {
 
     fn stop_random_client(&mut self, now: Time) -> Result<(), Failure> {
         let nth = self.random.usize(0..self.clients.len());
-        let mut busy = self.clients.iter_mut().filter(|(_, client)| client.is_active());
+        let mut busy = self.clients.iter_mut().filter(|(_, client)| client.is_active);
         let Some((&number, client)) = busy.nth(nth) else { return Ok(()) };
         client.shut_down(now, now + self.plan.client_options.request_timeout);
         self.poll_client(number)

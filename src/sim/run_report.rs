@@ -116,11 +116,8 @@ impl fmt::Display for Failure {
 impl fmt::Display for Limits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
-        if let Some(until) = self.faults_until {
-            parts.push(format!("no fault after {}", DisplayTime(until)));
-        }
-        if let Some(until) = self.commands_until {
-            parts.push(format!("no command after {}", DisplayTime(until)));
+        for (what, until) in [("fault", self.faults_until), ("command", self.commands_until)] {
+            parts.extend(until.map(|until| format!("no {what} after {}", DisplayTime(until))));
         }
         let modes = [
             (self.sparse, "sparse"),
@@ -130,12 +127,8 @@ impl fmt::Display for Limits {
         ];
         parts.extend(modes.iter().filter(|(is_on, _)| *is_on).map(|&(_, name)| name.to_owned()));
         parts.extend(self.groups.map(|groups| format!("{groups} groups")));
-        if let Some(changes) = self.map_changes {
-            parts.push(format!("{changes} changes of the shard map"));
-        }
-        if let Some(siege) = self.siege {
-            parts.push(format!("siege: {siege:?}"));
-        }
+        parts.extend(self.map_changes.map(|changes| format!("{changes} changes of the shard map")));
+        parts.extend(self.siege.map(|siege| format!("siege: {siege:?}")));
         if !self.without.is_empty() {
             let kinds: Vec<&str> = self.without.iter().map(String::as_str).collect();
             parts.push(format!("without {}", kinds.join(", ")));

@@ -1,64 +1,35 @@
 //! The event queue. Virtual time jumps directly from one event to the next.
 
-use std::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 
 use sunstar_base::Time;
 
 /// A priority queue of events, ordered by time and then by insertion.
 #[derive(Debug)]
 pub(super) struct Schedule<E> {
-    heap: BinaryHeap<ScheduledEvent<E>>,
+    events: BTreeMap<(Time, u64), E>,
     /// The number of events pushed so far, used to break ties.
     push_count: u64,
 }
 
-#[derive(Debug)]
-struct ScheduledEvent<E> {
-    at: Time,
-    sequence: u64,
-    event: E,
-}
-
 impl<E> Schedule<E> {
     pub(super) fn new() -> Self {
-        Self { heap: BinaryHeap::new(), push_count: 0 }
+        Self { events: BTreeMap::new(), push_count: 0 }
     }
 
     pub(super) fn push(&mut self, at: Time, event: E) {
         self.push_count += 1;
-        self.heap.push(ScheduledEvent { at, sequence: self.push_count, event });
+        self.events.insert((at, self.push_count), event);
     }
 
     pub(super) fn pop(&mut self) -> Option<(Time, E)> {
-        self.heap.pop().map(|planned| (planned.at, planned.event))
+        self.events.pop_first().map(|((at, _), event)| (at, event))
     }
 
     pub(super) fn next_at(&self) -> Option<Time> {
-        self.heap.peek().map(|planned| planned.at)
+        self.events.first_key_value().map(|(&(at, _), _)| at)
     }
 }
-
-impl<E> Ord for ScheduledEvent<E> {
-    /// Reverses the order, so that the max-heap yields the earliest event.
-    fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.sequence).cmp(&(self.at, self.sequence))
-    }
-}
-
-impl<E> PartialOrd for ScheduledEvent<E> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<E> PartialEq for ScheduledEvent<E> {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl<E> Eq for ScheduledEvent<E> {}
 
 #[cfg(test)]
 mod tests {

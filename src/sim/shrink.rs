@@ -133,10 +133,8 @@ mod tests {
 
     #[test]
     fn attempts_are_bounded() {
-        assert_eq!(
-            shrink(fake_run(&Limits::default()), 3, &mut |limits| Some(fake_run(limits))).attempts,
-            3
-        );
+        let failed = fake_run(&Limits::default());
+        assert_eq!(shrink(failed, 3, &mut |limits| Some(fake_run(limits))).attempts, 3);
     }
 
     #[test]

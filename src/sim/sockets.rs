@@ -102,12 +102,8 @@ impl Process {
                 self.send_bytes(io.env, wire, &reply);
             }
             Role::Redis => {
-                own.transport().gateway.on_connect(
-                    socket_id(wire),
-                    (PLACEHOLDER_ADDRESS, PLACEHOLDER_ADDRESS),
-                    0,
-                    io.now,
-                );
+                let addresses = (PLACEHOLDER_ADDRESS, PLACEHOLDER_ADDRESS);
+                own.transport().gateway.on_connect(socket_id(wire), addresses, 0, io.now);
             }
             Role::Forward(_) => unreachable!("it stays on the core that dialled"),
             Role::Peering => own.peering.handle_accept(io.now, wire),
@@ -179,10 +175,8 @@ impl Process {
             Role::Greeting => self.handle_handshake(core, io, wire, &frame)?,
             Role::Client => {
                 check_request(&frame)?;
-                own.step(
-                    io.now,
-                    Input::ClientFrame { connection: socket_id(wire), frame: frame.bytes },
-                );
+                let connection = socket_id(wire);
+                own.step(io.now, Input::ClientFrame { connection, frame: frame.bytes });
             }
             Role::LinkIn(from) => {
                 check_batch(&frame)?;

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId, Time};
 use sunstar_placement::GroupInfo;
-use sunstar_reactor::{GroupMembers, GroupOperation};
+use sunstar_reactor::{GroupMembers, GroupOperation, Reactor};
 
 use super::fault_mix::DATA_LOSS_FAULTS;
 use super::faults::Fault;
@@ -48,10 +48,8 @@ impl World {
         for &fault in DATA_LOSS_FAULTS {
             self.fault_mix.disable(fault);
         }
-        if MANUAL_MEMBER_CHANGES
-            .iter()
-            .all(|&it| !self.fault_mix.is_enabled(it) || without.contains(it.name()))
-        {
+        let is_off = |it: Fault| !self.fault_mix.is_enabled(it) || without.contains(it.name());
+        if MANUAL_MEMBER_CHANGES.into_iter().all(is_off) {
             self.fault_mix.enable(Fault::DiskLost, DISK_LOSS_INTERVAL);
         }
     }
@@ -153,22 +151,17 @@ impl World {
 
     /// Whether the cluster could automatically repair the loss of any one disk.
     fn survives_loss(&self) -> bool {
-        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
-        let mut versions =
-            processes.flat_map(Process::cores).map(|core| core.reactor.cluster_version());
+        let is_intact = |id: &NodeId| self.nodes[id].would_restart_intact(&self.env, &self.spec);
         // A node that has never seen a peer would mistake the peer's blank disk for its original one.
         let knows_all = |id: &NodeId| {
             let known = stored_incarnations(&self.nodes[id].disk);
             self.members().into_iter().all(|other| other == *id || known.known(other).is_some())
         };
         self.repairs.no_disk_is_lost()
-            && versions.all(|version| version == ClusterVersion::NEWEST)
+            && self.reactors().all(|it| it.cluster_version() == ClusterVersion::NEWEST)
             && self.group_with_wrong_voters().is_none()
             && self.members().iter().all(knows_all)
-            && self
-                .members()
-                .iter()
-                .all(|id| self.nodes[id].would_restart_intact(&self.env, &self.spec))
+            && self.members().iter().all(is_intact)
     }
 
     /// Whether no other node has stored a different incarnation for node `id`.
@@ -179,14 +172,13 @@ impl World {
         known.all(|it| it.incarnation == incarnation)
     }
 
-    fn incarnation_of(&self, id: NodeId) -> Option<Incarnation> {
+    pub(super) fn incarnation_of(&self, id: NodeId) -> Option<Incarnation> {
         self.nodes[&id].process.as_ref().map(|process| process.incarnation)
     }
 
     /// Returns each group's state as seen by its leader with the highest term.
     fn leader_views(&self) -> VecMap<GroupId, GroupMembers> {
-        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
-        let led = processes.flat_map(Process::cores).flat_map(|core| core.reactor.groups_led());
+        let led = self.reactors().flat_map(Reactor::groups_led);
         let is_latest = |it: &GroupMembers| self.invariants.leader_of(it.group) == Some(it.leader);
         led.filter(is_latest).map(|members| (members.group, members)).collect()
     }

@@ -17,7 +17,6 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::GroupId;
 use sunstar_base::{Slot, SlotSet};
 use sunstar_history::{Answer, Operation, Record, Status};
 use sunstar_placement::ShardMap;
@@ -152,18 +151,12 @@ fn keys_of_every_group(count: usize, random: &mut fastrand::Rng, map: &ShardMap)
         })
         .collect();
     let owner = |key: &Key| map.group_of(Slot::of_key(&key.name));
-    let missing: Vec<GroupId> = map
-        .groups
-        .iter()
-        .map(|group| group.id)
-        .filter(|&id| !keys.iter().any(|key| owner(key) == id))
-        .collect();
-    keys.extend(
-        missing
-            .into_iter()
-            .filter_map(|group| key_in_slots(&map.owned_slots(group), "only"))
-            .map(|name| Key { name, kind: KeyKind::List }),
-    );
+    for group in &map.groups {
+        if !keys.iter().any(|key| owner(key) == group.id) {
+            let name = key_in_slots(&map.owned_slots(group.id), "only");
+            keys.extend(name.map(|name| Key { name, kind: KeyKind::List }));
+        }
+    }
     random.shuffle(&mut keys);
     keys
 }
@@ -194,13 +187,8 @@ pub(super) struct CommandGenerator {
 
 impl CommandGenerator {
     pub(super) fn new(client: u64, random: fastrand::Rng) -> Self {
-        Self {
-            random,
-            client,
-            next_value: 0,
-            known_values: BTreeMap::new(),
-            list_sizes: BTreeMap::new(),
-        }
+        let (known_values, list_sizes) = Default::default();
+        Self { random, client, next_value: 0, known_values, list_sizes }
     }
 
     /// Generates the next command with its key, or several that form an atomic batch.
@@ -353,28 +341,17 @@ pub(super) fn find_torn_batch<'a>(
 mod tests {
     use std::collections::BTreeSet;
 
-    use sunstar_base::NodeId;
-    use sunstar_placement::NodeInfo;
-
     use super::*;
-
-    fn initial_map(groups: u32) -> ShardMap {
-        let info = |id| NodeInfo {
-            id: NodeId(id),
-            client_address: format!("n{id}:1"),
-            peer_address: format!("n{id}:2"),
-        };
-        ShardMap::initial((1..=3).map(info).collect(), groups).expect("valid")
-    }
+    use crate::cluster_spec::Spec;
 
     #[test]
     fn every_group_has_a_key_and_every_command_is_generated() {
         let (mut seen, mut batches) = (BTreeSet::new(), 0);
         for seed in 0..50 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let map = initial_map(4);
+            let map = Spec::small(3, 4).map();
             let workload = Workload::random(&mut random, &map);
-            let owners: BTreeSet<GroupId> =
+            let owners: BTreeSet<_> =
                 workload.keys().map(|key| map.group_of(Slot::of_key(key))).collect();
             assert_eq!(owners.len(), 4, "seed {seed}");
             let mut chooser = CommandGenerator::new(1, random.fork());
@@ -397,7 +374,8 @@ mod tests {
 
     #[test]
     fn a_rotated_key_stays_in_its_slot() {
-        let mut workload = Workload::random(&mut fastrand::Rng::with_seed(7), &initial_map(4));
+        let mut workload =
+            Workload::random(&mut fastrand::Rng::with_seed(7), &Spec::small(3, 4).map());
         let before: Vec<Vec<u8>> = workload.keys().map(<[u8]>::to_vec).collect();
         for _ in 0..2 {
             let names: Vec<Vec<u8>> = workload.keys.iter().map(|key| key.name.clone()).collect();
@@ -417,7 +395,7 @@ mod tests {
     #[test]
     fn no_value_is_written_twice() {
         let mut random = fastrand::Rng::with_seed(7);
-        let workload = Workload::random(&mut random, &initial_map(1));
+        let workload = Workload::random(&mut random, &Spec::small(3, 1).map());
         let mut written = BTreeSet::new();
         for client in 1..4 {
             let mut chooser = CommandGenerator::new(client, random.fork());

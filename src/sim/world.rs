@@ -9,7 +9,7 @@
 use std::rc::Rc;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{ClusterId, ClusterVersion, ConnectionId, Micros, NodeId, Time};
+use sunstar_base::{ClusterId, ClusterVersion, ConnectionId, CoreId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, Reactor};
 
@@ -150,6 +150,13 @@ impl World {
         processes.flat_map(Process::cores).map(|core| &core.reactor)
     }
 
+    /// Passes an input to a core of node `id`, if the node is running.
+    pub(super) fn send_input(&mut self, id: NodeId, core: CoreId, input: Input<'static>) {
+        if let Some(process) = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut()) {
+            process.push_input(&mut self.env, core, InboxItem::Input(input));
+        }
+    }
+
     /// Returns the hash of everything observable so far.
     pub fn trace_hash(&self) -> u64 {
         self.env.trace.hash()
@@ -285,15 +292,16 @@ impl World {
             }
             Event::CoreMessage(place, item) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                node.deliver_to_core(&mut self.env, place.process_id, place.core, *item);
+                if let Some(process) = node.process_with_id(place.process_id) {
+                    process.push_input(&mut self.env, place.core, *item);
+                }
             }
             Event::Tick { node, process_id } => {
                 self.nodes.get_mut(&node).expect("a node's tick").tick(&mut self.env, process_id);
             }
             Event::DiskCompletion { node, at } => {
-                let died =
-                    self.nodes.get_mut(&node).expect("a node's disk").poll_disk(&mut self.env, at);
-                if died {
+                let machine = self.nodes.get_mut(&node).expect("a node's disk");
+                if machine.poll_disk(&mut self.env, at) {
                     self.on_process_death(node, Fault::WriteError);
                 }
             }
@@ -311,7 +319,7 @@ impl World {
                 }
             }
             Event::CutLinks(routes) if self.fault_mix.is_active => {
-                self.cut_links(Fault::Flap, &routes)
+                self.cut_links(Fault::Flap, &routes);
             }
             Event::CutLinks(_) => {}
             Event::InjectFault(fault) => self.inject_fault(fault),
@@ -332,10 +340,9 @@ impl World {
     fn upgrade(&mut self) {
         let version_max = ClusterVersion::NEWEST;
         self.env.version_max = version_max;
+        let input = || InboxItem::Input(Input::CapClusterVersion { version_max });
         for process in self.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
-            process.broadcast(&mut self.env, || {
-                InboxItem::Input(Input::CapClusterVersion { version_max })
-            });
+            process.broadcast(&mut self.env, input);
         }
     }
 

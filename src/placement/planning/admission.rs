@@ -62,12 +62,8 @@ pub(super) fn adjust_command(
     let avoiding = avoid_quorumless_groups(stats, master, &plain).filter(|_| moves_empty_groups);
     let refitted = |may_defer_drain| {
         let chosen = avoiding.as_ref().unwrap_or(&plain);
-        let after = improve_placement(
-            stats,
-            master,
-            chosen,
-            PlacementOptions { moves_empty_groups, may_defer_drain },
-        );
+        let options = PlacementOptions { moves_empty_groups, may_defer_drain };
+        let after = improve_placement(stats, master, chosen, options);
         let command = match MapAmendment::from_diff(&plain.map, &after.map) {
             Some(_) if matches!(command, Command::Arrange(_)) => {
                 amend_layout_command(master, command.clone(), &after)

@@ -66,10 +66,8 @@ pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks>
         && let Some(&(backup_node, _)) = workers.iter().rev().max_by_key(rank)
     {
         let back_up = Some(to.to_owned());
-        tasks.insert(
-            backup_node,
-            NodeTasks { back_up, doubts_directory, tidy, ..NodeTasks::default() },
-        );
+        let backup_tasks = NodeTasks { back_up, doubts_directory, tidy, ..NodeTasks::default() };
+        tasks.insert(backup_node, backup_tasks);
     }
     tasks
 }

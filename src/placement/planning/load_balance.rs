@@ -91,10 +91,8 @@ impl LeaderLoads<'_> {
             (input.group_usage.get(&from)?.parts.clone(), input.recently_moved_from(Some(to.id)));
         parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
         parts.sort_by_key(|part| Reverse(part.commands));
-        let (wanted, allowed) = (
-            (self.rate_by_node[&self.busiest_node] - least) / 2,
-            input.footprint(from).bytes / HOT_SLOT_BYTES_DIVISOR,
-        );
+        let wanted = (self.rate_by_node[&self.busiest_node] - least) / 2;
+        let allowed = input.footprint(from).bytes / HOT_SLOT_BYTES_DIVISOR;
         let (mut moved, mut bytes) = (0, 0);
         parts.retain(|part| {
             let fits = part.commands > 0

@@ -39,10 +39,8 @@ struct MemoryGap<'a> {
 /// Proposes a step that reduces the largest reducible memory imbalance, if a node is full enough to justify it.
 pub(super) fn balance_memory(input: &PlanInput<'_>) -> Option<Proposal> {
     // A manual layout is meant to use all nodes, so balance it even at low memory utilization.
-    offload_node(
-        input,
-        if input.map.layout == Layout::Manual { Utilization(0) } else { Utilization::HALF },
-    )
+    let is_manual = input.map.layout == Layout::Manual;
+    offload_node(input, if is_manual { Utilization(0) } else { Utilization::HALF })
 }
 
 /// Merges the balancing step `first` and its follow-up steps into one command, if the cluster version supports that.
@@ -93,10 +91,8 @@ fn offload_node(input: &PlanInput<'_>, floor: Utilization) -> Option<Proposal> {
         let groups: Vec<_> = input.map.groups.iter().filter(is_movable).collect();
         let is_emptier =
             |&&to: &&NodeId| share(to).0 * 100 < share(from).0 * (100 - GAP_TOLERANCE_PERCENT);
-        let gaps = nodes
-            .iter()
-            .take_while(is_emptier)
-            .map(|&to| MemoryGap::between_nodes(input, held, from, to));
+        let emptier = nodes.iter().take_while(is_emptier);
+        let gaps = emptier.map(|&to| MemoryGap::between_nodes(input, held, from, to));
         gaps.filter(|gap| gap.bytes >= GAP_BYTES_MIN).find_map(|gap| gap.propose_step(&groups))
     })
 }
@@ -189,10 +185,8 @@ impl<'a> MemoryGap<'a> {
             && !self.would_undo_recent_move(group)
             && !self.is_losing_slots(group.id))
         .then(|| {
-            let groups = vec![(
-                group.id,
-                with_member_replaced(&group.members, self.fuller_node, self.target_node),
-            )];
+            let members = with_member_replaced(&group.members, self.fuller_node, self.target_node);
+            let groups = vec![(group.id, members)];
             let what = format!("move {} with {}", group.id, mebibytes(bytes));
             (what, Action::Place { groups, lost_nodes: Vec::new() })
         })

@@ -126,11 +126,9 @@ fn new_evacuation<'a>(input: &PlanInput<'a>) -> Evacuation<'a> {
 pub(super) fn propose_repair(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
     let gone = overdue_nodes(input, waits);
     let RebuildPlan { batch, split_step, blocked_groups, .. } = RebuildPlan::new(input, &gone);
-    waits.extend(
-        blocked_groups
-            .iter()
-            .map(|(cause, groups)| format!("no repair of {}: {cause}", join(groups))),
-    );
+    for (cause, groups) in &blocked_groups {
+        waits.push(format!("no repair of {}: {cause}", join(groups)));
+    }
     let is_all = blocked_groups.is_empty() && split_step.is_none();
     if let Some((what, action)) = split_step.filter(|_| batch.groups.is_empty()) {
         let reason = format!("{} stayed down, and no node has room for all: {what}", join(&gone));

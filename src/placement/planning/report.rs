@@ -104,7 +104,7 @@ pub struct BackupWork {
     pub misses_backups: bool,
     /// Whether the node verifies a backup before listing it or deleting others. Release 0.1.3 does not, and gets no work.
     pub verifies: bool,
-    /// The [`Tasks::tidy`] timestamp of the node's last backup task.
+    /// The `NodeTasks::tidy` timestamp of the node's last backup task.
     pub tidied: Option<u64>,
 }
 

@@ -353,13 +353,8 @@ impl Supervisor {
             &outdated.chain(fresh.iter().copied()).collect::<Vec<_>>(),
         );
         let declared = self.declared_memory.iter().map(|(&node, &memory)| {
-            (
-                node,
-                Capacity::new(
-                    &NodeState { memory, maxmemory, evicts, ..NodeState::default() },
-                    evictable,
-                ),
-            )
+            let state = NodeState { memory, maxmemory, evicts, ..NodeState::default() };
+            (node, Capacity::new(&state, evictable))
         });
         let reported =
             self.reports.iter().map(|(&node, it)| (node, Capacity::new(&it.state, evictable)));
@@ -400,10 +395,8 @@ impl Supervisor {
             if let Some(report) = report.filter(|it| it.is_fresh(now)) {
                 return NodeHealth::Up(seconds_since(report.up_since), &report.state);
             }
-            let is_missed = self
-                .reports
-                .get(&leader)
-                .is_some_and(|it| it.state.down.iter().any(|it| it.0 == node));
+            let leader_state = self.reports.get(&leader).map(|it| &it.state);
+            let is_missed = leader_state.is_some_and(|it| it.down.iter().any(|it| it.0 == node));
             match silences.remove(&node).filter(|_| is_missed && !reached.contains(&node)) {
                 // Use the median reported downtime, so that one restarted peer or one long-broken link cannot skew the
                 // result.

@@ -2,7 +2,6 @@
 
 use sunstar_base::{Micros, Time};
 use sunstar_client::{Completion, Doubt, Outcome, Reply};
-use sunstar_history::Begun;
 
 use super::{Client, Records};
 use crate::limit_trials::TrialOutcome;
@@ -40,10 +39,15 @@ impl Client {
                 let detail = format!("{completion:?}");
                 return Err(client_failure(self.id, now, "a command has two outcomes", detail));
             };
+            let failure = |what| client_failure(begun.client, now, what, format!("{begun:?}"));
             match completion.outcome {
-                Outcome::Unknown(Doubt::Forgotten) => return Err(lost_result_failure(&begun, now)),
+                // A group must keep a result until the client has acknowledged it.
+                Outcome::Unknown(Doubt::Forgotten) => {
+                    return Err(failure("a group forgot a result that was still awaited"));
+                }
+                // An unanswered read has no effect, so it must count as rejected.
                 Outcome::Unknown(_) if begun.operation.is_read() => {
-                    return Err(unknown_read(&begun, now));
+                    return Err(failure("the outcome of a read is unknown"));
                 }
                 _ => {}
             }
@@ -54,7 +58,10 @@ impl Client {
                     let outcome =
                         reply.as_ref().and_then(|reply| redis_call.decode_reply(reply, &applied));
                     let Some(outcome) = outcome else {
-                        return Err(invalid_reply_failure(&begun, applied.value, now));
+                        let text = String::from_utf8_lossy(applied.value);
+                        let detail = format!("{begun:?}: {text:?}");
+                        let what = "an operation has a reply that is none to it";
+                        return Err(client_failure(begun.client, now, what, detail));
                     };
                     if let Some((call, sequence)) = redis_call.once_request
                         && self.random.u32(0..4) == 0
@@ -122,23 +129,6 @@ fn check_unrecorded_reply(
         }
         _ => Ok(None),
     }
-}
-
-fn invalid_reply_failure(begun: &Begun, reply: &[u8], now: Time) -> Failure {
-    let reply = String::from_utf8_lossy(reply);
-    let what = "an operation has a reply that is none to it";
-    client_failure(begun.client, now, what, format!("{begun:?}: {reply:?}"))
-}
-
-/// Builds the failure for a read of unknown outcome. An unanswered read has no effect, so it must count as rejected.
-fn unknown_read(begun: &Begun, now: Time) -> Failure {
-    client_failure(begun.client, now, "the outcome of a read is unknown", format!("{begun:?}"))
-}
-
-/// Builds the failure for a result that a group discarded before the client acknowledged it.
-fn lost_result_failure(begun: &Begun, now: Time) -> Failure {
-    let what = "a group forgot a result that was still awaited";
-    client_failure(begun.client, now, what, format!("{begun:?}"))
 }
 
 fn client_failure(client: u64, now: Time, what: &str, detail: String) -> Failure {

@@ -4,6 +4,7 @@ use sunstar_base::{CoreId, Time};
 use sunstar_wal::{BLOCK, BatchNumber, EndMark, EndMarkWrite, LogConfig, LogView, SegmentView};
 
 use super::contents::FileContents;
+use super::startup::segments_in;
 use super::volume::{FileName, Volume};
 use super::{CoreFiles, Disk, Operation};
 
@@ -64,11 +65,9 @@ pub(super) fn read_end_mark(volume: &Volume, config: LogConfig) -> EndMark {
 /// Zeroes a log's tail, starting with a random batch at or before `marked`. Returns whether there was such a batch.
 fn zero_tail(volume: &mut Volume, marked: BatchNumber, random: &mut fastrand::Rng) -> bool {
     let mut view = LogView::default();
-    for (name, file) in volume.list() {
-        if let FileName::Segment(segment) = name {
-            let bytes = volume.file(file).read_all().unwrap_or_default();
-            view.push(SegmentView::parse(segment, &bytes));
-        }
+    for (segment, file) in segments_in(volume) {
+        let bytes = volume.file(file).read_all().unwrap_or_default();
+        view.push(SegmentView::parse(segment, &bytes));
     }
     // Keep one batch that records the log's current start, because older segments may have been overwritten.
     let start = view.log_start();

@@ -45,16 +45,10 @@ pub(super) struct CompleteSnapshot {
 /// The snapshot writer's queue and open files.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    tasks: VecDeque<SnapshotTask>,
+    pub(super) tasks: VecDeque<SnapshotTask>,
     has_step_in_flight: bool,
     /// Files being written.
     unfinished_files: VecMap<u64, FileId>,
-}
-
-impl Snapshots {
-    pub(super) fn push(&mut self, task: SnapshotTask) {
-        self.tasks.push_back(task);
-    }
 }
 
 impl Disk {
@@ -110,11 +104,8 @@ impl Disk {
             SnapshotStep::SyncFile(whole) => {
                 files.finish_snapshot(whole);
                 let took = self.speed.flush_time(&mut self.random);
-                self.schedule_operation(
-                    now + took,
-                    core,
-                    Operation::Snapshot(SnapshotStep::SyncRename(whole)),
-                );
+                let next = SnapshotStep::SyncRename(whole);
+                self.schedule_operation(now + took, core, Operation::Snapshot(next));
                 return None;
             }
             SnapshotStep::SyncRename(CompleteSnapshot { snapshot, group, index }) => {

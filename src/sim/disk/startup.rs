@@ -185,8 +185,7 @@ impl Disk {
     /// Switches to the directory layout that the superblock names, and removes the others.
     fn select_layout(&mut self, superblock: &Superblock) -> Result<(), OpenError> {
         let found = self.dir_layouts.get(&superblock.generation).map_or(0, Vec::len);
-        let missing = (0..superblock.cores).map(CoreId).nth(found);
-        if let Some(core) = missing {
+        if let Some(core) = (0..superblock.cores).map(CoreId).nth(found) {
             return Err(OpenError::CoreMissing(core));
         }
         self.current_layout = superblock.generation;
@@ -296,7 +295,7 @@ fn unreadable_error(core: CoreId, file: FileName) -> impl Fn(UnreadableBlock) ->
     move |UnreadableBlock| OpenError::Unreadable { core, file }
 }
 
-fn segments_in(volume: &Volume) -> VecMap<SegmentId, FileId> {
+pub(super) fn segments_in(volume: &Volume) -> VecMap<SegmentId, FileId> {
     let segment = |(name, file)| match name {
         FileName::Segment(segment) => Some((segment, file)),
         _ => None,

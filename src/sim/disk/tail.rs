@@ -9,6 +9,7 @@ use sunstar_base::CoreId;
 use sunstar_reactor::LogWrite;
 use sunstar_wal::{BLOCK, BatchNumber, LogView, SegmentId, SegmentView};
 
+use super::startup::segments_in;
 use super::volume::FileName;
 use super::{CoreFiles, Disk, FilePosition, Operation, WriteFault};
 
@@ -32,14 +33,12 @@ impl CoreFiles {
     /// Locates the tail of this core's log. Only synced data proves a batch durable, since a power loss drops the cache.
     pub(super) fn log_tail(&self) -> LogTail {
         let (mut view, mut medium) = (LogView::default(), LogView::default());
-        for (name, file) in self.volume.list() {
-            if let FileName::Segment(segment) = name {
-                let file = self.volume.file(file);
-                let mut bytes = file.read_all().unwrap_or_default();
-                view.push(SegmentView::parse(segment, &bytes));
-                file.revert_unsynced(&mut bytes);
-                medium.push(SegmentView::parse(segment, &bytes));
-            }
+        for (segment, file) in segments_in(&self.volume) {
+            let file = self.volume.file(file);
+            let mut bytes = file.read_all().unwrap_or_default();
+            view.push(SegmentView::parse(segment, &bytes));
+            file.revert_unsynced(&mut bytes);
+            medium.push(SegmentView::parse(segment, &bytes));
         }
         let durable_upto = medium.durable_upto();
         let above = view.batches().filter(|(_, batch)| batch.number > durable_upto);

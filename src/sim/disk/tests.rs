@@ -302,10 +302,8 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
         assert!(loss_detected.unwrap_or(home.log.has_unknown_loss), "{seed}");
         assert!(entry_indexes(home).last() < Some(&writer.last_index), "{seed}");
     }
-    assert!(
-        !blank_disk(1).lose_tail() && !durable_writer(1, 3).disk.lose_tail(),
-        "nothing is marked"
-    );
+    assert!(!blank_disk(1).lose_tail(), "nothing is marked");
+    assert!(!durable_writer(1, 3).disk.lose_tail(), "nothing is marked");
 }
 
 /// The only batch that reveals the lost write is still in the cache when the power fails.
@@ -464,12 +462,9 @@ fn startup_must_sync_the_superblock() {
 }
 
 /// Starts the disk with `cores` cores, and returns the group's recovered entries.
-fn recover_entries(
-    disk: &mut Disk,
-    cores: u16,
-    crashes_in_reshard: bool,
-) -> Result<Vec<Index>, OpenError> {
-    let start = disk.start(&OpenSettings { cores, crashes_in_reshard, ..open_settings() })?;
+fn recover_entries(disk: &mut Disk, cores: u16, crashes: bool) -> Result<Vec<Index>, OpenError> {
+    let start =
+        disk.start(&OpenSettings { cores, crashes_in_reshard: crashes, ..open_settings() })?;
     assert_eq!((start.superblock.cores, start.cores.len()), (cores, usize::from(cores)));
     let home = usize::from(ShardMap::home_core(GROUP, cores).0);
     let mut others = start.cores.iter().enumerate().filter(|&(core, _)| core != home);

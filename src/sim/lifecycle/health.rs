@@ -98,10 +98,8 @@ impl LifecycleRun<'_, '_> {
             if let Some((peer, _)) = peering.nodes().iter().find(|(_, peer)| !peer.up) {
                 return Err(format!("{node:?} does not reach {peer}"));
             }
-            if self
-                .reactors(node)
-                .any(|it| it.map_epoch() < map.epoch || it.awaits_slot_concentration())
-            {
+            let lags = |it: &Reactor| it.map_epoch() < map.epoch || it.awaits_slot_concentration();
+            if self.reactors(node).any(lags) {
                 return Err(format!("{node:?} lacks the newest map"));
             }
         }

@@ -53,11 +53,8 @@ impl LifecycleRun<'_, '_> {
             self.clusters[node.cluster].first_nodes.iter().map(|it| it.node_info()).collect();
         // A single-node cluster starts with the default settings, so its peer address is empty.
         let is_alone = nodes.len() == 1;
-        let named: Vec<_> = nodes
-            .iter()
-            .map(|it| (it.id, if is_alone { "" } else { it.peer_address.as_str() }))
-            .collect();
-        let lanes = InitialLaneCounts::new("sunstar", &named, None);
+        let named = nodes.iter().map(|it| (it.id, if is_alone { "" } else { &*it.peer_address }));
+        let lanes = InitialLaneCounts::new("sunstar", &named.collect::<Vec<_>>(), None);
         let founders =
             lanes.founders(if is_alone { 1 } else { spec.lanes }).expect("a node for each lane");
         let founding = FoundingConfig { founders, groups: Some(spec.groups), state };

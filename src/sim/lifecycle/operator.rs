@@ -6,7 +6,6 @@ use sunstar_placement::{DEFAULT_REPLICAS, ShardMap};
 use sunstar_reactor::{AdminOutcome, GroupError, GroupOperation, Input, PlacementOperation};
 
 use super::{Cluster, Host, LifecycleRun, NodeInstance};
-use crate::inbox::InboxItem;
 use crate::map_admin::join_operation;
 use crate::run_report::Failure;
 use crate::world::World;
@@ -42,12 +41,9 @@ impl LifecycleRun<'_, '_> {
             NodeInstance { cluster, node_id: NodeId(self.clusters[cluster].last_node_id), host };
         self.install_node(node);
         self.edit_map(cluster, &join_operation(node.node_info()))?;
-        let id = node.node_id;
         let map = self.retry_until_ok("no map names a node that was added", |run| {
-            run.newest_map(cluster)
-                .filter(|map| map.node(id).is_some())
-                .cloned()
-                .ok_or_else(String::new)
+            let map = run.newest_map(cluster).filter(|map| map.node(node.node_id).is_some());
+            map.cloned().ok_or_else(String::new)
         })?;
         self.clusters[cluster].members.push(node);
         self.start_joined(node, map);
@@ -84,7 +80,8 @@ impl LifecycleRun<'_, '_> {
                 let (group, operation) =
                     (members.group, GroupOperation::Replace { node: node_id, incarnation });
                 let core = ShardMap::home_core(group, run.world.nodes[&leader.host].core_count());
-                run.send_input(*leader, core, Input::AdminGroup { ticket: 0, group, operation });
+                let input = Input::AdminGroup { ticket: 0, group, operation };
+                run.world.send_input(leader.host, core, input);
             }
             let by = run.any_member(cluster);
             let World { nodes, env, .. } = &mut run.world;
@@ -114,19 +111,9 @@ impl LifecycleRun<'_, '_> {
                 }
             }
             let recipient = run.any_member(cluster);
-            run.send_input(
-                recipient,
-                CoreId(0),
-                Input::Placement { ticket, operation: operation.clone() },
-            );
+            let input = Input::Placement { ticket, operation: operation.clone() };
+            run.world.send_input(recipient.host, CoreId(0), input);
             Err(format!("{operation:?}: {obstacle}"))
         })
-    }
-
-    fn send_input(&mut self, node: NodeInstance, core: CoreId, input: Input<'static>) {
-        let World { nodes, env, .. } = &mut self.world;
-        if let Some(process) = nodes.get_mut(&node.host).and_then(|it| it.process.as_mut()) {
-            process.push_input(env, core, InboxItem::Input(input));
-        }
     }
 }

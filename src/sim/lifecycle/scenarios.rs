@@ -18,7 +18,7 @@ type Scenario<S> = fn(&mut S, usize) -> Result<(), Failure>;
 
 impl LifecycleRun<'_, '_> {
     pub(super) fn run_scenario(&mut self, limits: &Limits) -> Result<(), Failure> {
-        let mut episodes: Vec<(&str, Scenario<Self>)> = vec![
+        let mut scenarios: Vec<(&str, Scenario<Self>)> = vec![
             ("resize", Self::resize_cluster),
             ("migrate", Self::migrate_hosts),
             ("revive", Self::boot_retired_nodes),
@@ -29,13 +29,13 @@ impl LifecycleRun<'_, '_> {
             ("rebuild", Self::rebuild_cluster),
             ("power-loss", Self::lose_power),
         ];
-        episodes.retain(|(name, _)| !limits.without.contains(*name));
-        let Some((_, episode)) = self.random.choice(episodes) else { return Ok(()) };
+        scenarios.retain(|(name, _)| !limits.without.contains(*name));
+        let Some((_, scenario)) = self.random.choice(scenarios) else { return Ok(()) };
         let cluster = self.random.choice(self.live_clusters()).expect("there are two");
         let node = self.any_member(cluster);
         self.disk_copies.push((node, self.world.nodes[&node.host].copy_disk()));
         self.clients.are_paused = false;
-        episode(self, cluster)?;
+        scenario(self, cluster)?;
         while self.pending_crash.is_some() {
             self.run_round()?;
         }
@@ -140,9 +140,8 @@ impl LifecycleRun<'_, '_> {
 
     fn roll_back_disk(&mut self, cluster: usize) -> Result<(), Failure> {
         self.wait(1_000)?;
-        let copies: Vec<usize> = (0..self.disk_copies.len())
-            .filter(|&at| self.disk_copies[at].0.cluster == cluster)
-            .collect();
+        let is_of_cluster = |&at: &usize| self.disk_copies[at].0.cluster == cluster;
+        let copies: Vec<usize> = (0..self.disk_copies.len()).filter(is_of_cluster).collect();
         let (node, copy) =
             self.disk_copies.swap_remove(self.random.choice(copies).expect("one was just taken"));
         self.record_event(cluster, "roll-back");

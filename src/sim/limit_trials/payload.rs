@@ -126,13 +126,9 @@ impl Payload {
             Self::LongString { length } => {
                 let shared = format!("{}}}long", key.split('}').next().unwrap_or_default());
                 let append = |key| format!("APPEND {key} x");
-                vec![
-                    make(key, 1),
-                    make(key, length - 1),
-                    append(key),
-                    make(&shared, length),
-                    append(&shared),
-                ]
+                let mut commands = vec![make(key, 1), make(key, length - 1), append(key)];
+                commands.extend([make(&shared, length), append(&shared)]);
+                commands
             }
             Self::Key { length } => vec![format!("DEL {key}{}", "k".repeat(length - key.len()))],
             Self::CreateAndDelete { rounds } => {

@@ -49,7 +49,7 @@ pub(crate) struct Bank {
     clients: Vec<BankClient>,
     /// Combined with a round's number, this selects the round's kind of operations.
     seed: u64,
-    is_initialized: bool,
+    pub(crate) is_initialized: bool,
     /// All values that increments of the shared counter have returned.
     counter_values: BTreeSet<i64>,
 }
@@ -94,10 +94,6 @@ impl Bank {
 
     pub(crate) fn key_prefixes(&self) -> impl Iterator<Item = String> {
         self.key_prefixes.all().cloned()
-    }
-
-    pub(crate) const fn is_initialized(&self) -> bool {
-        self.is_initialized
     }
 
     pub(crate) fn has_client(&self, number: u64) -> bool {
@@ -176,6 +172,7 @@ impl Bank {
     }
 
     fn start_operation(&mut self, at: usize, activity: Activity, now: Time) {
+        let highest_count = self.counter_values.last().copied().unwrap_or(0);
         let expected = match activity {
             Activity::Initialize => ExpectedReply::Initialized,
             Activity::Audit => ExpectedReply::AuditTotals,
@@ -187,12 +184,8 @@ impl Bank {
             }
             Activity::MoveListElement(..) => ExpectedReply::ListElement,
             Activity::SingleSlotWrite => ExpectedReply::NextWriteCount(1),
-            Activity::IncrementCounter(..) => {
-                ExpectedReply::CounterAbove(self.highest_counter_value())
-            }
-            Activity::ReadCounter(..) => {
-                ExpectedReply::CounterAtLeast(self.highest_counter_value())
-            }
+            Activity::IncrementCounter(..) => ExpectedReply::CounterAbove(highest_count),
+            Activity::ReadCounter(..) => ExpectedReply::CounterAtLeast(highest_count),
             Activity::MoveKey(..)
             | Activity::FindMovingKey(..)
             | Activity::ScanForMovingKey(..) => ExpectedReply::OneKeyFound,
@@ -200,15 +193,10 @@ impl Bank {
             Activity::Persist(place) => ExpectedReply::PersistResult(place),
             Activity::CheckPersisted(_, exists) => ExpectedReply::KeyExists(exists),
         };
-        let (command, without_once) =
-            (self.key_prefixes.command(activity, at), activity.omits_once());
+        let command = self.key_prefixes.command(activity, at);
         let client = &mut self.clients[at];
         client.expected = expected;
-        client.sender.submit(command, without_once, now);
-    }
-
-    fn highest_counter_value(&self) -> i64 {
-        self.counter_values.last().copied().unwrap_or(0)
+        client.sender.submit(command, activity.omits_once(), now);
     }
 
     /// Checks and records a reply. Returns the event name to count, or `None` if the reply is wrong.

@@ -146,7 +146,22 @@ impl RedisClient {
             ClientEvent::Received { bytes, .. } => {
                 connection.receive(bytes, world);
                 while let Some((awaited, replies)) = self.connection(node).poll(observed) {
-                    self.handle_replies(node, now, awaited, &replies, observed)?;
+                    match (awaited, &replies[..]) {
+                        (PendingReply::Request(request), _) => {
+                            self.complete_request(node, now, request, &replies, observed)?;
+                        }
+                        (PendingReply::Session, [Reply::Bulk(session)]) => {
+                            _ = self.session.get_or_insert((session.clone(), 0));
+                        }
+                        (PendingReply::Tracking, [Reply::Simple(_)]) => {
+                            self.connection(node).cache = Some(Cache::default());
+                        }
+                        (PendingReply::Pong, _) => {
+                            let cache = self.connection(node).cache.as_mut();
+                            cache.map_or(Ok(()), Cache::handle_pong)?;
+                        }
+                        _ => {}
+                    }
                 }
             }
             ClientEvent::Closed { .. } => self.disconnect(node, world),
@@ -217,32 +232,6 @@ impl RedisClient {
         connection.send(request);
     }
 
-    fn handle_replies(
-        &mut self,
-        node: NodeId,
-        now: Time,
-        awaited: PendingReply,
-        replies: &[Reply],
-        observed: &mut Observations,
-    ) -> Result<(), Violation> {
-        match (awaited, replies) {
-            (PendingReply::Request(request), _) => {
-                return self.complete_request(node, now, request, replies, observed);
-            }
-            (PendingReply::Session, [Reply::Bulk(session)]) => {
-                _ = self.session.get_or_insert((session.clone(), 0));
-            }
-            (PendingReply::Tracking, [Reply::Simple(_)]) => {
-                self.connection(node).cache = Some(Cache::default());
-            }
-            (PendingReply::Pong, _) => {
-                return self.connection(node).cache.as_mut().map_or(Ok(()), Cache::handle_pong);
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
     fn complete_request(
         &mut self,
         node: NodeId,
@@ -274,9 +263,8 @@ impl RedisClient {
                 self.retry(request, is_uncertain, error, now);
             }
             (RequestMode::Watch, [Reply::Simple(_), held @ (Reply::Bulk(_) | Reply::Null)]) => {
-                if let Operation::CompareAndSet { expected, .. } =
-                    &mut request.commands[0].operation
-                {
+                let operation = &mut request.commands[0].operation;
+                if let Operation::CompareAndSet { expected, .. } = operation {
                     *expected =
                         if let Reply::Bulk(value) = held { Some(value.clone()) } else { None };
                 }

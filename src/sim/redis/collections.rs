@@ -148,10 +148,8 @@ impl CollectionClients {
         for client in self.clients.values_mut() {
             client.final_commands.push_back(client.model.read_all());
             if client.is_producer {
-                client.final_commands.extend([
-                    format!("LPOP {LIST_QUEUE} 100000"),
-                    format!("ZPOPMIN {ZSET_QUEUE} 100000"),
-                ]);
+                client.final_commands.push_back(format!("LPOP {LIST_QUEUE} 100000"));
+                client.final_commands.push_back(format!("ZPOPMIN {ZSET_QUEUE} 100000"));
             }
         }
     }

@@ -170,12 +170,8 @@ impl CommandFuzzer {
         self.round_count += 1;
         let random = &mut self.random;
         let keys = std::array::from_fn(|at| {
-            format!(
-                "{}:{}.{}.{at}:",
-                places[random.usize(..places.len())],
-                self.id,
-                self.round_count
-            )
+            let prefix = &places[random.usize(..places.len())];
+            format!("{prefix}:{}.{}.{at}:", self.id, self.round_count)
         });
         // Prefer blocking and multi-key commands: they are rare, and have the most code paths in a gateway.
         let rows: Vec<_> = generator::group_commands().filter(|row| !row.keys.is_empty()).collect();

@@ -17,7 +17,7 @@ pub(crate) struct HalfCloseClients {
     client_number: u64,
     connections: VecMap<ConnectionId, OneShotConnection>,
     /// The node for the next connection.
-    node: NodeId,
+    pub(crate) node: NodeId,
 }
 
 #[derive(Debug, Default)]
@@ -31,11 +31,6 @@ struct OneShotConnection {
 impl HalfCloseClients {
     pub(crate) const fn new(client_number: u64, node: NodeId) -> Self {
         Self { client_number, connections: VecMap::new(), node }
-    }
-
-    /// Sets the node for the next connection.
-    pub(crate) const fn set_node(&mut self, node: NodeId) {
-        self.node = node;
     }
 
     /// Connects and sends commands.
@@ -110,9 +105,6 @@ impl HalfCloseClients {
 
     /// Returns all replies of a connection, once the node has closed it.
     pub(crate) fn replies(&self, id: ConnectionId) -> Option<&[Reply]> {
-        self.connections
-            .get(&id)
-            .filter(|one_shot| one_shot.is_closed)
-            .map(|one_shot| &one_shot.replies[..])
+        self.connections.get(&id).filter(|it| it.is_closed).map(|it| &it.replies[..])
     }
 }

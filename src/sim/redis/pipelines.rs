@@ -87,9 +87,7 @@ impl PipelineChecker {
     }
 
     pub(crate) fn pending_pipeline(&self) -> Option<&String> {
-        self.clients
-            .iter()
-            .find_map(|client| client.pipeline.as_ref().map(|pipeline| &pipeline.label))
+        self.clients.iter().find_map(|client| client.pipeline.as_ref()).map(|it| &it.label)
     }
 
     /// Sends pending output. Starts new pipelines only if `pause_us`, the mean pause, is given.
@@ -126,11 +124,8 @@ impl PipelineChecker {
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
         let pipeline = self.clients[at].handle(client_event, world, observed);
-        let Some(pipeline) =
-            pipeline.filter(|pipeline| world.env.pipelines_unordered_at < pipeline.sent_at)
-        else {
-            return Ok(());
-        };
+        let pipeline = pipeline.filter(|it| world.env.pipelines_unordered_at < it.sent_at);
+        let Some(pipeline) = pipeline else { return Ok(()) };
         observed.count("pipeline across slots");
         if let Some(event) = migration_event(world) {
             observed.count(event);
@@ -146,14 +141,12 @@ impl PipelineChecker {
 
     fn check_pipeline(&mut self, at: usize, pipeline: &Pipeline) -> Result<(), String> {
         let mut known = pipeline.seen_at_start;
-        for (place, (&(key_index, write), reply)) in
-            pipeline.commands.iter().zip(&pipeline.replies).enumerate()
-        {
+        let answered = pipeline.commands.iter().zip(&pipeline.replies);
+        for (place, (&(key_index, write), reply)) in answered.enumerate() {
             match (write, reply) {
                 (_, Reply::Error(_)) => {}
                 (Some(number), _) => {
-                    if let Some((_, how)) =
-                        pipeline.unseen_writes.iter().find(|(missed, _)| *missed == number)
+                    if let Some((_, how)) = pipeline.unseen_writes.iter().find(|it| it.0 == number)
                     {
                         return Err(how.clone());
                     }
@@ -200,9 +193,8 @@ impl PipelineChecker {
         if let Some(pipeline) = &mut self.clients[client].pipeline {
             let numbers =
                 pipeline.commands.iter().filter_map(|&(own, write)| write.filter(|_| own == leg));
-            pipeline
-                .unseen_writes
-                .extend(numbers.filter(|&it| found < it && it <= known).map(|it| (it, how())));
+            let missed = numbers.filter(|&it| found < it && it <= known);
+            pipeline.unseen_writes.extend(missed.map(|it| (it, how())));
         }
         Ok(())
     }

@@ -93,11 +93,8 @@ impl Request {
         if replies.len() != self.commands.len() {
             return None;
         }
-        self.commands
-            .iter()
-            .zip(replies)
-            .map(|(it, reply)| decode_answer(&it.operation, reply))
-            .collect()
+        let answered = self.commands.iter().zip(replies);
+        answered.map(|(it, reply)| decode_answer(&it.operation, reply)).collect()
     }
 }
 

@@ -47,7 +47,7 @@ const LOOP_ONE_IN: u8 = 4;
 
 #[derive(Debug)]
 pub(crate) struct ScriptClient {
-    id: u64,
+    pub(crate) id: u64,
     random: Rng,
     sender: RetryingSender,
     expected: ExpectedReply,
@@ -94,10 +94,6 @@ impl ScriptClient {
         }
     }
 
-    pub(crate) const fn id(&self) -> u64 {
-        self.id
-    }
-
     pub(crate) fn pending_command(&self) -> Option<&String> {
         self.sender.command.as_ref().map(|(command, _)| command)
     }
@@ -135,7 +131,7 @@ impl ScriptClient {
                 if error.starts_with("ERR unknown command")
                     || error.starts_with("ERR scripts need cluster version") => {}
             (ExpectedReply::Sha, Reply::Bulk(sha)) => {
-                self.sha = Some(sha.escape_ascii().to_string())
+                self.sha = Some(sha.escape_ascii().to_string());
             }
             (ExpectedReply::Library, Reply::Bulk(_)) => self.has_function = true,
             (ExpectedReply::RunCount(more), Reply::Integer(runs)) if runs == self.runs + more => {
@@ -147,12 +143,9 @@ impl ScriptClient {
                 if start != FAILING_SCRIPT.1
                     && error.starts_with("ERR not executed: the same script") => {}
             (ExpectedReply::Error(start), Reply::Error(error)) if error.starts_with(start) => {
-                self.runs += i64::from(start == FAILING_SCRIPT.1);
-                observed.count(if start == FAILING_SCRIPT.1 {
-                    "script failed"
-                } else {
-                    "script exceeded"
-                });
+                let keeps_writes = start == FAILING_SCRIPT.1;
+                self.runs += i64::from(keeps_writes);
+                observed.count(if keeps_writes { "script failed" } else { "script exceeded" });
             }
             (expected, reply) => {
                 let detail = format!("{command}: {reply:?}, not {expected:?} after {}", self.runs);
@@ -198,11 +191,8 @@ impl ScriptClient {
         };
         self.expected = expected;
         // Loading a script is idempotent, so it needs no exactly-once wrapper (`ONCE`).
-        self.sender.submit(
-            command,
-            matches!(expected, ExpectedReply::Sha | ExpectedReply::Library),
-            now,
-        );
+        let without_once = matches!(expected, ExpectedReply::Sha | ExpectedReply::Library);
+        self.sender.submit(command, without_once, now);
     }
 }
 

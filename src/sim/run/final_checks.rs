@@ -37,9 +37,8 @@ impl Run<'_, '_> {
             let (owned, served) = (map.owned_slots(group), self.world.served_slots(group));
             // Also write to a slot that has not reached this owner yet, since clients must find its current holder.
             let elsewhere = owned.iter().filter(|&slot| !served.contains(slot)).collect();
-            for key in
-                [&owned, &elsewhere].into_iter().filter_map(|slots| key_in_slots(slots, "probe"))
-            {
+            let keys = [&owned, &elsewhere].map(|slots| key_in_slots(slots, "probe"));
+            for key in keys.into_iter().flatten() {
                 let number = self.add_client(options, NEVER);
                 probes.push(number);
                 let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
@@ -56,14 +55,12 @@ impl Run<'_, '_> {
         for number in probes {
             if let Some(late) = self.clients[&number].pending_commands().next() {
                 let detail = format!("{late:?}\n{}", self.world.describe_replicas());
-                return Err(
-                    self.failure("a group takes no write long after the last fault", detail)
-                );
+                let what = "a group takes no write long after the last fault";
+                return Err(self.failure(what, detail));
             }
             self.end_client(number);
         }
-        let load_end = self.world.now() + FAULT_FREE_TIME;
-        self.run_until(load_end)
+        self.run_until(self.world.now() + FAULT_FREE_TIME)
     }
 
     /// Returns the longest lease of any lock on a range of slots, or zero if there is none.
@@ -141,10 +138,9 @@ impl Run<'_, '_> {
         let until = now + options.operation_timeout;
         self.run_while(until, |run| run.clients[&reader].pending_commands().len() > 0)?;
         let unanswered =
-            self.records.iter().find(|record| record.client == reader && record.answer().is_none());
+            self.records.iter().find(|it| it.client == reader && it.answer().is_none());
         if let Some(record) = unanswered {
-            let detail = record.to_string();
-            return Err(self.failure("a key cannot be read in the end", detail));
+            return Err(self.failure("a key cannot be read in the end", record.to_string()));
         }
         self.end_client(reader);
         let read = self.records.iter().filter(|record| record.client == reader);
@@ -162,8 +158,7 @@ impl Run<'_, '_> {
         }
         let findings = history::check(&self.records);
         let contradicted = findings.iter().find(|finding| !finding.contradictions.is_empty());
-        let failed_check =
-            contradicted.or_else(|| findings.iter().find(|finding| !finding.is_clean()));
+        let failed_check = contradicted.or_else(|| findings.iter().find(|it| !it.is_clean()));
         let Some(finding) = failed_check else { return Ok(()) };
         let what = match contradicted {
             Some(_) => format!("the history cannot be: {}", finding.name),

@@ -65,8 +65,7 @@ impl Run<'_, '_> {
         let until = self.world.now() + REPLY_TIMEOUT;
         self.run_while(until, |run| run.half_close_clients.replies(id).is_none())?;
         let replies = self.half_close_clients.replies(id).map(<[_]>::to_vec);
-        replies.ok_or_else(|| {
-            self.failure("a connection whose input has ended stays open", id.to_string())
-        })
+        let what = "a connection whose input has ended stays open";
+        replies.ok_or_else(|| self.failure(what, id.to_string()))
     }
 }

@@ -3,7 +3,8 @@
 use sunstar_base::{Micros, Slot, Time};
 
 use super::super::lasting_fault::{LastingFault, LastingFaultInjector, WARM_UP_TIME};
-use super::super::probes::{Guarantee, Probe};
+use super::super::probes::Guarantee::{self, Availability, ExpiryCleanup, Ttl, Watch};
+use super::super::probes::Probe;
 use super::super::run_report::Failure;
 use super::{NEVER, Run};
 
@@ -22,15 +23,12 @@ impl Run<'_, '_> {
         self.run_until(Time(WARM_UP_TIME.0 * 2 / 3))?;
         let mut probes = Vec::new();
         if kind == LastingFault::Memory {
-            probes.push(self.add_probe(Guarantee::ExpiryCleanup, vec![b"litter".to_vec()])?);
+            probes.push(self.add_probe(ExpiryCleanup, vec![b"litter".to_vec()])?);
         }
         self.run_until(Time(WARM_UP_TIME.0))?;
         let keys: Vec<Vec<u8>> = self.plan.workload.keys().take(8).map(<[u8]>::to_vec).collect();
-        let most =
-            if kind == LastingFault::Clocks { Guarantee::Ttl } else { Guarantee::Availability };
-        for guarantee in
-            [Guarantee::Availability, Guarantee::Ttl, Guarantee::Watch, most, most, most]
-        {
+        let most = if kind == LastingFault::Clocks { Ttl } else { Availability };
+        for guarantee in [Availability, Ttl, Watch, most, most, most] {
             probes.push(self.add_probe(guarantee, keys.clone())?);
         }
         self.plan.workload.clients += probes.len();
@@ -48,9 +46,8 @@ impl Run<'_, '_> {
             self.run_until(self.world.now() + QUIET_PERIOD)?;
             if moved == self.world.slots_moved() {
                 let detail = format!("{slot}\n{}", self.world.describe_replicas());
-                return Err(
-                    self.failure("a slot waits for a fault that does not concern it", detail)
-                );
+                let what = "a slot waits for a fault that does not concern it";
+                return Err(self.failure(what, detail));
             }
         }
         self.plan.workload.clients -= probes.len();

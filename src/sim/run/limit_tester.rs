@@ -87,7 +87,7 @@ impl Run<'_, '_> {
 
     /// Checks the outcomes of the limit tests that an active native client has sent.
     pub(super) fn collect_native_trials(&mut self, client: u64) -> Result<(), Failure> {
-        let client = self.clients.get_mut(&client).filter(|client| client.is_active());
+        let client = self.clients.get_mut(&client).filter(|client| client.is_active);
         for (number, outcome) in client.map(Client::take_trial_outcomes).unwrap_or_default() {
             match (number, outcome) {
                 (OPEN_SESSION_ID, TrialOutcome::Reply(Reply::Bulk(token))) => {
@@ -145,7 +145,7 @@ impl Run<'_, '_> {
         let mut outcomes = self.client(client).take_trial_outcomes();
         outcomes.cold_sort_by_key(|(number, _)| *number);
         self.end_client(client);
-        Ok(outcomes.into_iter().map(|(_, outcomes)| outcomes).collect())
+        Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
     }
 
     /// Whether every group has a replica at a cluster version that rolls back requests which exceed a limit.
@@ -160,19 +160,13 @@ impl Run<'_, '_> {
 
     fn send_native_trials(&mut self, batch: &[usize]) -> Result<(), Failure> {
         let LimitTester { trials, random, .. } = &mut self.tester;
-        let takes =
-            |(_, client): &(&u64, &mut Client)| client.is_active() && !client.is_shutting_down();
-        let clients: Vec<_> = self.clients.iter_mut().filter(takes).collect();
+        let active = self.clients.iter_mut().filter(|(_, client)| client.is_active);
+        let clients: Vec<_> = active.filter(|(_, client)| !client.is_shutting_down).collect();
         let Some((&number, client)) = random.choice(clients) else { return Ok(()) };
         let now = self.world.now();
         if trials.session_token.is_none() {
-            client.submit_limit_test(
-                OPEN_SESSION_ID,
-                HASH_TAGS[0],
-                &call_of(["SESSION", "OPEN"]),
-                false,
-                now,
-            );
+            let open = call_of(["SESSION", "OPEN"]);
+            client.submit_limit_test(OPEN_SESSION_ID, HASH_TAGS[0], &open, false, now);
         }
         for &number in batch {
             let trial = trials.begin_attempt(number);
@@ -186,7 +180,7 @@ impl Run<'_, '_> {
         let LimitTester { trials, redis_clients, open_batches, random, .. } = &mut self.tester;
         let leader = self.world.invariants.leader_of(self.world.map().group_of(slot));
         let node = leader.filter(|_| random.u8(..4) > 0).or(random.choice(self.world.members()));
-        redis_clients.set_node(node.expect("a cluster has members"));
+        redis_clients.node = node.expect("a cluster has members");
         let lines: Vec<_> =
             batch.iter().flat_map(|&it| trials.begin_attempt(it).redis_commands()).collect();
         open_batches.push((redis_clients.start(&lines, true, &mut self.world), batch));
@@ -200,16 +194,12 @@ impl Run<'_, '_> {
             let mut replies = replies.iter();
             for &number in batch {
                 let reply = replies.nth(trials.get(number).redis_commands().len() - 1);
-                outcomes.push((
-                    number,
-                    reply.cloned().map_or(TrialOutcome::Unknown, TrialOutcome::Reply),
-                ));
+                let outcome = reply.cloned().map_or(TrialOutcome::Unknown, TrialOutcome::Reply);
+                outcomes.push((number, outcome));
             }
             false
         });
-        outcomes
-            .iter()
-            .try_for_each(|(number, outcome)| self.record_trial_outcome(*number, outcome))
+        outcomes.iter().try_for_each(|(number, it)| self.record_trial_outcome(*number, it))
     }
 
     fn record_trial_outcome(&mut self, number: usize, told: &TrialOutcome) -> Result<(), Failure> {

@@ -44,9 +44,8 @@ impl Run<'_, '_> {
         }
         self.tester.has_stopped = true;
         self.run_while(self.world.now() + REPLY_TIMEOUT, Self::has_pending_trials)?;
-        self.run_deletions(
-            &HASH_TAGS.map(|tag| delete_request(&format!("{{{tag}}}"), 0..2 * values)),
-        )
+        let deletions = HASH_TAGS.map(|tag| delete_request(&format!("{{{tag}}}"), 0..2 * values));
+        self.run_deletions(&deletions)
     }
 
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.
@@ -121,9 +120,8 @@ impl Run<'_, '_> {
         let map = self.world.map();
         let owners = map.groups.iter().map(|it| map.owned_slots(it.id)).filter(|it| !it.is_empty());
         let tags = || (0_u64..).map(|number| format!("{{fill{number}}}"));
-        owners
-            .filter_map(|slots| tags().find(|tag| slots.contains(Slot::of_key(tag.as_bytes()))))
-            .collect()
+        let slot_of = |tag: &str| Slot::of_key(tag.as_bytes());
+        owners.filter_map(|slots| tags().find(|tag| slots.contains(slot_of(tag)))).collect()
     }
 }
 

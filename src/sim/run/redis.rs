@@ -38,7 +38,7 @@ impl Run<'_, '_> {
         }
         let handled = if let Some(client) = self.redis_clients.get_mut(&number) {
             client.handle(event, world, observed)
-        } else if let Some(scripts) = self.script_client.as_mut().filter(|it| it.id() == number) {
+        } else if let Some(scripts) = self.script_client.as_mut().filter(|it| it.id == number) {
             scripts.handle(event, world, observed)
         } else if self.bank.has_client(number) {
             self.bank.handle(number, event, world, observed)
@@ -68,21 +68,15 @@ impl Run<'_, '_> {
     pub(super) fn check_redis_liveness(&mut self) -> Result<(), Failure> {
         let before = self.records.len();
         for (number, client) in &mut self.redis_clients {
-            for key in self
-                .plan
-                .redis_workload
-                .keys()
-                .filter(|key| key.starts_with(LIST_PREFIX.as_bytes()))
-            {
+            let keys = self.plan.redis_workload.keys();
+            for key in keys.filter(|key| key.starts_with(LIST_PREFIX.as_bytes())) {
                 let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
                 client.submit(vec![(key.to_vec(), operation)], self.world.now());
             }
         }
         self.drain_redis()?;
         let unanswered = self.records[before..].iter().find(|record| record.answer().is_none());
-        let Some(record) = unanswered else {
-            return Ok(());
-        };
+        let Some(record) = unanswered else { return Ok(()) };
         Err(self.failure("a settled cluster fails a Redis command", record.to_string()))
     }
 
@@ -117,7 +111,7 @@ impl Run<'_, '_> {
 
     /// Runs the bank clients with commit delays as the only fault. Under random faults, too few reach a commit.
     pub(super) fn run_commit_delay_phase(&mut self) -> Result<(), Failure> {
-        if !self.bank.is_initialized() || self.world.env.commit_delays.ends_at == Time(0) {
+        if !self.bank.is_initialized || self.world.env.commit_delays.ends_at == Time(0) {
             return Ok(());
         }
         let end = self.world.now() + COMMIT_DELAY_PHASE_LENGTH;
@@ -140,13 +134,11 @@ impl Run<'_, '_> {
     }
 
     fn pending_retried_command(&self) -> Option<&String> {
-        let of_scripts = || self.script_client.as_ref()?.pending_command();
-        let across =
-            || self.bank.pending_command().or_else(|| self.pipeline_checker.pending_pipeline());
         self.collection_clients
             .pending_command()
-            .or_else(of_scripts)
-            .or_else(across)
+            .or_else(|| self.script_client.as_ref()?.pending_command())
+            .or_else(|| self.bank.pending_command())
+            .or_else(|| self.pipeline_checker.pending_pipeline())
             .or_else(|| self.fuzzers.pending_command())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Simulated cores never saturate, so nodes report a made-up load. The reaction to it is production code.
 
-use sunstar_base::{Micros, Time};
+use sunstar_base::Micros;
 use sunstar_placement::{CoreLoad, FIRST_EPOCH, NodeLoad, ShardMap};
 use sunstar_reactor::MasterRequest;
 
@@ -15,11 +15,6 @@ const REPORTED_CORES: u16 = 8;
 /// The mean pauses of the pipeline clients while slots are stable, and during migrations, which take milliseconds.
 const STEADY_PAUSE_US: u64 = 25_000;
 const MIGRATION_PAUSE_US: u64 = 1_000;
-
-#[derive(Default)]
-pub(super) struct LoadReporter {
-    next_report_at: Time,
-}
 
 impl Run<'_, '_> {
     /// Overrides the pipeline clients' pause. Evaluated at every event, since spreading may finish within one round.
@@ -34,9 +29,8 @@ impl Run<'_, '_> {
 
     pub(super) fn report_fake_load(&mut self) {
         let (now, map) = (self.world.now(), self.world.env.map.clone());
-        if map.layout.is_automatic() && self.is_load_on && self.load_reporter.next_report_at <= now
-        {
-            self.load_reporter.next_report_at = now + REPORT_INTERVAL;
+        if map.layout.is_automatic() && self.is_load_on && self.next_load_report_at <= now {
+            self.next_load_report_at = now + REPORT_INTERVAL;
             self.world.send_reports(|it, _| MasterRequest::Report {
                 node: it.node,
                 load: saturated_load(&map),

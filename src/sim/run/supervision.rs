@@ -3,7 +3,8 @@
 //! Nodes report their real reachability and leaderships. Zones and slot sizes are made up, and the replacement delay is
 //! short, so that a run has many steps. The reaction to the reports is production code.
 //!
-//! Unless members are changed manually, disks are also lost or unmounted, and only the cluster repairs that (`volume_loss`).
+//! Unless members are changed manually, disks are also lost or unmounted, and only the cluster repairs that
+//! (`volume_loss`).
 
 use std::collections::BTreeSet;
 
@@ -21,19 +22,14 @@ const REPORT_INTERVAL: Micros = Micros::from_secs(1);
 
 const ZONE_COUNT: u64 = 3;
 
-#[derive(Default)]
-pub(super) struct StateReporter {
-    next_report_at: Time,
-}
-
 impl Run<'_, '_> {
     pub(super) fn drive_supervision(&mut self) {
         let (now, map) = (self.world.now(), self.world.env.map.clone());
         let is_needed = self.is_load_on || !self.world.repairs.no_disk_is_lost();
-        if !self.limits.supervised || !is_needed || now < self.state_reporter.next_report_at {
+        if !self.limits.supervised || !is_needed || now < self.next_state_report_at {
             return;
         }
-        self.state_reporter.next_report_at = now + REPORT_INTERVAL;
+        self.next_state_report_at = now + REPORT_INTERVAL;
         let answers = self.world.send_reports(|process, now| MasterRequest::State {
             node: process.node,
             state: Box::new(zoned_node_report(process, &map, now)),

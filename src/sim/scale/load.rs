@@ -153,9 +153,8 @@ impl LoadGenerator {
     }
 
     fn poll_native(&mut self, world: &mut World) {
-        self.client
-            .run_due_work(None, world, &mut self.records)
-            .unwrap_or_else(|it| panic!("{it}"));
+        let result = self.client.run_due_work(None, world, &mut self.records);
+        result.unwrap_or_else(|it| panic!("{it}"));
     }
 
     /// Sends a Redis pipeline. All go to the first node, so that its cores end up forwarding to the whole cluster.

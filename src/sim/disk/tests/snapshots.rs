@@ -56,7 +56,7 @@ fn a_corrupt_snapshot_can_be_repaired() {
     let mut writer = durable_writer(3, 1);
     let bad =
         FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), offset: 151 };
-    let written = |writer: &mut Writer, snapshot, index| {
+    let store_snapshot = |writer: &mut Writer, snapshot, index| {
         write_snapshot(writer, snapshot, index);
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
             writer.now = writer.now + LONG_WAIT;
@@ -66,24 +66,24 @@ fn a_corrupt_snapshot_can_be_repaired() {
         let volume = &writer.disk.cores()[0].volume;
         volume.open(bad.file).map(|file| volume.file(file).read_all().expect("readable"))
     };
-    written(&mut writer, 1, 5);
+    store_snapshot(&mut writer, 1, 5);
     assert!(writer.disk.flip_bit(bad));
     assert_ne!(contents(&writer), Some(vec![1; 10_000]));
     writer.disk.repair_snapshots();
     assert_eq!(contents(&writer), Some(vec![1; 10_000]));
     assert!(writer.disk.flip_bit(bad));
-    written(&mut writer, 2, 7);
+    store_snapshot(&mut writer, 2, 7);
     writer.disk.repair_snapshots();
     assert_eq!(contents(&writer), None, "a newer one took its place");
     // A later file that reuses the corrupt file's ID must be left unchanged.
     for count in 1..12 {
         let mut writer = durable_writer(3, 1);
-        written(&mut writer, 1, 5);
+        store_snapshot(&mut writer, 1, 5);
         assert!(writer.disk.flip_bit(bad));
         writer.disk.lose_power();
         writer.disk.wipe_core(CORE);
-        (0..count).for_each(|earlier| written(&mut writer, earlier, 1));
-        written(&mut writer, count, 5);
+        (0..count).for_each(|earlier| store_snapshot(&mut writer, earlier, 1));
+        store_snapshot(&mut writer, count, 5);
         writer.disk.repair_snapshots();
         assert!(contents(&writer) == Some(vec![1; 10_000]), "the file after {count} others");
     }

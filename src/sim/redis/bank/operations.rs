@@ -135,9 +135,8 @@ impl RoundKind {
     /// Picks the next operation for the client with index `at`.
     pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> Activity {
         let [from, to] = [(); 2].map(|()| random.usize(..BANK_BRANCHES.len()));
-        let mode =
-            [Mode::Native, Mode::RedisCall, Mode::Script(from, false), Mode::Script(from, true)]
-                [to];
+        let script = |omits_once| Mode::Script(from, omits_once);
+        let mode = [Mode::Native, Mode::RedisCall, script(false), script(true)][to];
         match (self, random.u8(..24)) {
             (Self::Transfers, 0..2) => Activity::Audit,
             (Self::Transfers, 2..7) => Activity::ReadAccounts,
@@ -204,11 +203,10 @@ impl KeyPrefixes {
             Activity::MoveListElement(from, to) => {
                 format!("LMOVE {} {} LEFT RIGHT", self.key(from, "list"), self.key(to, "list"))
             }
-            Activity::RewriteMarkerKeys => script_command(
-                "EVAL",
-                MARKERS_SCRIPT,
-                [count].into_iter().chain(everywhere("mark")),
-            ),
+            Activity::RewriteMarkerKeys => {
+                let keys = [count].into_iter().chain(everywhere("mark"));
+                script_command("EVAL", MARKERS_SCRIPT, keys)
+            }
             Activity::SingleSlotWrite => format!("INCR {}", self.key(at, &format!("beside{at}"))),
             Activity::IncrementCounter(Mode::Native | Mode::RedisCall) => format!("INCR {tickets}"),
             Activity::IncrementCounter(Mode::Script(place, _)) => {
@@ -222,11 +220,10 @@ impl KeyPrefixes {
                 let keys = [self.key(place, "stubs"), tickets];
                 script_command("EVAL_RO", "return redis.call('get', KEYS[2])", keys)
             }
-            Activity::MoveKey(place, onwards) => script_command(
-                "EVAL",
-                MOVE_KEY_SCRIPT,
-                [onwards, !onwards].map(|it| self.moving_key(place, it)),
-            ),
+            Activity::MoveKey(place, onwards) => {
+                let keys = [onwards, !onwards].map(|it| self.moving_key(place, it));
+                script_command("EVAL", MOVE_KEY_SCRIPT, keys)
+            }
             Activity::FindMovingKey(place) => {
                 format!("EXISTS {} {}", self.moving_key(place, false), self.moving_key(place, true))
             }

@@ -142,9 +142,8 @@ impl CollectionModel {
             }
             ("ZRANGE", _) => return self.sorted_by_score().concat(),
             ("ZRANK", &[old]) => {
-                return vec![
-                    self.sorted_by_score().iter().take_while(|it| it[0] != old).count() as u64
-                ];
+                let rank = self.sorted_by_score().iter().take_while(|it| it[0] != old).count();
+                return vec![rank as u64];
             }
             ("ZPOPMIN", _) => {
                 let first = self.sorted_by_score()[0];

@@ -63,11 +63,8 @@ mod tests {
     fn check_pops(pops: &[u64], is_list: bool) -> &'static str {
         let span = |at| Time(at)..Time(at);
         let pops = pops.iter().zip(2..).map(|(&it, at)| ((it > 0).then_some(it), span(at)));
-        let queue = Queue {
-            pushes: [(2, span(0)), (1, span(1))].into(),
-            pops: pops.collect(),
-            unanswered_pops: 0,
-        };
+        let pushes = [(2, span(0)), (1, span(1))].into();
+        let queue = Queue { pushes, pops: pops.collect(), unanswered_pops: 0 };
         queue.check(is_list).map_or_else(|(what, _)| what, |()| "right")
     }
 
