@@ -82,13 +82,8 @@ impl Acl {
     /// Creates the ACL state of a core that has no stored table of users yet.
     pub fn new(login_policy: LoginPolicy, users_freshness: Freshness) -> Self {
         let users = Users::initial(login_policy.initial_password);
-        Self {
-            login_policy,
-            users,
-            users_freshness,
-            throttle: Throttle::default(),
-            log: DenialLog::default(),
-        }
+        let (throttle, log) = (Throttle::default(), DenialLog::default());
+        Self { login_policy, users, users_freshness, throttle, log }
     }
 
     /// Replaces the node's authentication settings after a reload.

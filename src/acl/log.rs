@@ -104,15 +104,9 @@ impl DenialLog {
         let entry = if let Some(old) = found.and_then(|at| self.entries.remove(at)) {
             LogEntry { client, count: old.count + 1, updated_at: now, ..old }
         } else {
+            let id = self.next_id;
             self.next_id += 1;
-            LogEntry {
-                event,
-                client,
-                count: 1,
-                id: self.next_id - 1,
-                created_at: now,
-                updated_at: now,
-            }
+            LogEntry { event, client, count: 1, id, created_at: now, updated_at: now }
         };
         self.entries.push_front(entry);
         self.entries.truncate(self.entries_max.unwrap_or(Self::ENTRIES_MAX));

@@ -57,10 +57,8 @@ pub(crate) struct Passwords {
 
 impl Passwords {
     pub(crate) fn from_list(list: &[Digest]) -> Self {
-        Self {
-            positions: list.iter().map(|digest| digest.0).zip(0..).collect(),
-            next_position: list.len(),
-        }
+        let positions = list.iter().map(|digest| digest.0).zip(0..).collect();
+        Self { positions, next_position: list.len() }
     }
 
     pub(crate) fn add(&mut self, digest: Digest) {

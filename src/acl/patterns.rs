@@ -54,18 +54,18 @@ impl Patterns {
             length: literal_prefix(pattern).len(),
             parent: None,
         };
-        let mut stems: Vec<_> = positions.iter().map(prefix).collect();
-        stems.cold_sort_by_key(|prefix| self.text(prefix));
-        for at in 1..stems.len() {
+        let mut prefixes: Vec<_> = positions.iter().map(prefix).collect();
+        prefixes.cold_sort_by_key(|prefix| self.text(prefix));
+        for at in 1..prefixes.len() {
             let mut parent = Some(at - 1);
-            while let Some(other) = parent.map(|it| stems[it])
-                && !self.text(&stems[at]).starts_with(self.text(&other))
+            while let Some(other) = parent.map(|it| prefixes[it])
+                && !self.text(&prefixes[at]).starts_with(self.text(&other))
             {
                 parent = other.parent;
             }
-            stems[at].parent = parent;
+            prefixes[at].parent = parent;
         }
-        self.prefixes = stems;
+        self.prefixes = prefixes;
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(Vec<u8>, KeyAccess)> {
@@ -75,9 +75,8 @@ impl Patterns {
     /// Whether exactly this pattern is present, and grants the `wanted` access.
     pub(crate) fn contains(&self, pattern: &[u8], wanted: KeyAccess) -> bool {
         let target = (literal_prefix(pattern), pattern);
-        let found = self
-            .prefixes
-            .binary_search_by_key(&target, |it| (self.text(it), &self.rules[it.rule_index].0));
+        let sort_key = |it: &LiteralPrefix| (self.text(it), &self.rules[it.rule_index].0[..]);
+        let found = self.prefixes.binary_search_by_key(&target, sort_key);
         found.is_ok_and(|at| self.rules[self.prefixes[at].rule_index].1.covers(wanted))
     }
 

@@ -11,6 +11,9 @@ use crate::patterns::Patterns;
 /// Looks up a lower-case `command` or `command|subcommand`, and says whether it has subcommands.
 pub type LookupFn = fn(&[u8]) -> Option<bool>;
 
+/// The result of parsing or applying an ACL rule. The error is the reason that `ACL SETUSER` reports.
+type RuleResult<T = ()> = Result<T, &'static str>;
+
 /// A command whose permission is being checked.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandRequest<'a> {
@@ -100,11 +103,7 @@ impl Selector {
 
     /// Applies one rule. Without `lookup`, any command name is accepted. Call [`normalize`](Self::normalize) after the
     /// last rule.
-    pub(crate) fn apply(
-        &mut self,
-        rule: &[u8],
-        lookup: Option<LookupFn>,
-    ) -> Result<(), &'static str> {
+    pub(crate) fn apply(&mut self, rule: &[u8], lookup: Option<LookupFn>) -> RuleResult {
         match &rule.to_ascii_lowercase()[..] {
             b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Patterns::default()),
             b"resetkeys" => (self.all_keys, self.keys) = (false, Patterns::default()),
@@ -138,7 +137,7 @@ impl Selector {
         self.commands.reverse();
     }
 
-    fn add_keys(&mut self, rule: &[u8]) -> Result<(), &'static str> {
+    fn add_keys(&mut self, rule: &[u8]) -> RuleResult {
         if self.all_keys {
             return Err(PATTERN_AFTER_ALLKEYS);
         }
@@ -161,7 +160,7 @@ impl Selector {
         Ok(())
     }
 
-    fn add_channels(&mut self, pattern: &[u8]) -> Result<(), &'static str> {
+    fn add_channels(&mut self, pattern: &[u8]) -> RuleResult {
         if self.all_channels {
             return Err(PATTERN_AFTER_ALLCHANNELS);
         }
@@ -207,11 +206,9 @@ impl Selector {
 }
 
 impl CommandRule {
-    fn new(allows: bool, target: &[u8], lookup: Option<LookupFn>) -> Result<Self, &'static str> {
-        let category = target
-            .strip_prefix(b"@")
-            .map(|name| Categories::named(name).ok_or(UNKNOWN_NAME_ERROR))
-            .transpose()?;
+    fn new(allows: bool, target: &[u8], lookup: Option<LookupFn>) -> RuleResult<Self> {
+        let category = target.strip_prefix(b"@").map(Categories::named);
+        let category = category.map(|found| found.ok_or(UNKNOWN_NAME_ERROR)).transpose()?;
         if let (None, Some(lookup)) = (category, lookup) {
             check_command(allows, target, lookup)?;
         }
@@ -234,7 +231,7 @@ impl CommandRule {
 
 /// Validates a command rule. For a command without subcommands, a first argument (`+select|0`) can be allowed but not
 /// denied.
-fn check_command(allows: bool, target: &[u8], lookup: LookupFn) -> Result<(), &'static str> {
+fn check_command(allows: bool, target: &[u8], lookup: LookupFn) -> RuleResult {
     if let Some(bar) = target.iter().rposition(|&byte| byte == b'|').filter(|_| allows) {
         let has_subcommands = lookup(&target[..bar]).ok_or(UNKNOWN_NAME_ERROR)?;
         if target[..bar].contains(&b'|') {

@@ -234,8 +234,6 @@ fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
     let mut acl = acl_with(&["u on >pw", "v on >pw"]);
     let logins = [b"u", b"v"].map(|name| acl.log_in((name, b"pw"), ip(1), NOW).unwrap());
     apply_edit(&mut acl, &setuser("v ~k"));
-    assert_eq!(
-        logins.map(|it| acl.refresh_login(&it).unwrap().is_unchanged_since(&it)),
-        [true, false]
-    );
+    let unchanged = logins.map(|it| acl.refresh_login(&it).unwrap().is_unchanged_since(&it));
+    assert_eq!(unchanged, [true, false]);
 }

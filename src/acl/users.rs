@@ -105,11 +105,8 @@ impl Users {
 
     fn encode(&self) -> Vec<u8> {
         let records = self.iter().map(|user| {
-            call_of(
-                [user.name.clone(), user.created_version.to_le_bytes().to_vec()]
-                    .into_iter()
-                    .chain(user.to_rules()),
-            )
+            let header = [user.name.clone(), user.created_version.to_le_bytes().to_vec()];
+            call_of(header.into_iter().chain(user.to_rules()))
         });
         let head = if self.settings.is_empty() {
             vec![LEGACY_FORMAT.to_vec()]
@@ -219,10 +216,8 @@ impl Users {
             rules = with_all_channels(rules, self.get(name).is_none());
         }
         user.apply(&rules, Some(lookup)).map_err(|(rule, cause)| {
-            format!(
-                "ERR Error in ACL SETUSER modifier '{}': {cause}",
-                String::from_utf8_lossy(rule)
-            )
+            let rule = String::from_utf8_lossy(rule);
+            format!("ERR Error in ACL SETUSER modifier '{rule}': {cause}")
         })?;
         check_rule_count(&user.to_rules())?;
         self.by_name.insert(name.to_vec(), Rc::new(user));
@@ -265,10 +260,8 @@ fn join_selectors(arguments: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
             Some(0)
         };
         let last = last.ok_or_else(|| {
-            format!(
-                "ERR Unmatched parenthesis in acl selector starting at '{}'.",
-                String::from_utf8_lossy(first)
-            )
+            let first = String::from_utf8_lossy(first);
+            format!("ERR Unmatched parenthesis in acl selector starting at '{first}'.")
         })?;
         rules.push(rest[..=last].join(&b' '));
         rest = &rest[last + 1..];
@@ -289,11 +282,8 @@ impl Edit {
         };
         match self {
             Self::Set(name, rules) => {
-                format!(
-                    "acl setuser {}{}",
-                    name.escape_ascii(),
-                    rules.iter().map(shown).collect::<String>()
-                )
+                let rules: String = rules.iter().map(shown).collect();
+                format!("acl setuser {}{rules}", name.escape_ascii())
             }
             Self::Delete(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
             Self::Configure(changes) => config_set("config set", changes),

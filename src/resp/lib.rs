@@ -16,7 +16,7 @@
 //! | Folders, each importing only those above it | Job |
 //! |---|---|
 //! | `protocol`, `node`, `plan`, `scripts` | Arguments and reply texts; settings and the view; the planner and its routes; cached scripts |
-//! | `connection`, `stats` | One client's input, burst, queue and replies; counters |
+//! | `connection`, `stats` | One client's input, batch, queue and replies; counters |
 //! | `context` | State shared by all subsystems: connections, calls in flight, outputs |
 //! | `access`, `node_wide`, `tracking`, `blocking`, `routing`, `pubsub` | The subsystems, each with its own state |
 //! | `gateway.rs`, `commands`, `dispatch` | All of that state; handlers; the entry points |
@@ -24,10 +24,10 @@
 //! **Routes.** `plan/planner.rs` decides how a command on keys reaches its groups. Its table shows the route of each kind of work.
 //!
 //! **Order.** Redis executes a connection's commands one after another. Here the commands that arrive together are in flight
-//! together, as a *burst*. A read of a slot that the burst also writes travels with the writes (`connection/logged_reads.rs`), or
-//! else ends the burst. The next burst begins when every command of the last one has its outcome. A burst's writes to one group
+//! together, as a *batch*. A read of a slot that the batch also writes travels with the writes (`connection/logged_reads.rs`), or
+//! else ends the batch. The next batch begins when every command of the last one has its outcome. A batch's writes to one group
 //! travel in one frame, or in frames of which each is sent when the last one is settled, so they keep their order. Where work
-//! across groups is atomic, a burst for several groups is a *locked batch* or shares one commit, and keeps its order too.
+//! across groups is atomic, a batch for several groups is a *locked batch* or shares one commit, and keeps its order too.
 //! Elsewhere it has no order between slots, as in Redis Cluster. Commands that cannot go yet wait in `connection/queue.rs`.
 //!
 //! **Certainty.** A call that was given to the client core runs at most once, and its failure is an enum until it reaches the
@@ -35,8 +35,8 @@
 //! will not run. At its deadline a write is answered `-UNCERTAIN outcome unknown`, and no connection is closed instead. Only a
 //! command that waits for an element waits on (`blocking`), and an element that was popped for a client that has left goes back.
 //!
-//! **Bounds.** A connection holds an incomplete command, a burst, and the replies that its client has not read. With a
-//! burst in flight it is read no further than [`READ_AHEAD_MAX`]; with more than [`UNREAD_MAX`] unread, its next commands
+//! **Bounds.** A connection holds an incomplete command, a batch, and the replies that its client has not read. With a
+//! batch in flight it is read no further than [`READ_AHEAD_MAX`]; with more than [`UNREAD_MAX`] unread, its next commands
 //! wait, and reading continues only if the client reads nothing (`context/flow.rs`).
 //!
 //! **Long commands and replies** count against one budget (`protocol/budget.rs`), and no turn copies one whole. A long

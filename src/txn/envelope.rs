@@ -102,7 +102,7 @@ pub enum StepCall<'a> {
         locks_primary: bool,
         /// The prepare results of the other slots, each encoded as an argument.
         votes: &'a [u8],
-        /// The encoded [`Keepers`](crate::Keepers), which map slots to their groups' representatives. Empty for a
+        /// The encoded [`Keepers`](crate::Keepers), which map slots to their groups' delegates. Empty for a
         /// per-slot step.
         delegates: &'a [u8],
         /// The encoded command that the transaction executes.

@@ -77,9 +77,7 @@ mod tests {
         let expected = [(8, 99), (100, 115), (116, 163), (164, 199), (200, 16_383)];
         assert_eq!(range_bounds(&ranges)[2..], expected);
         assert_eq!(SlotRanges::read(&ranges.to_bytes(), slot(7)), Some(ranges));
-        assert_eq!(
-            range_bounds(&SlotRanges::new([], slot(16_383))),
-            [(0, 16_382), (16_383, 16_383)]
-        );
+        let primary_last = SlotRanges::new([], slot(16_383));
+        assert_eq!(range_bounds(&primary_last), [(0, 16_382), (16_383, 16_383)]);
     }
 }

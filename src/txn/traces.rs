@@ -71,10 +71,8 @@ mod tests {
         let home = Slot::default();
         let transaction = Transaction { since: 1, nonce: 2, home, fence: 3, lease_ms: 4, joins: 0 };
         let hold = |first| Trace::Hold { first, last: first, writes: "SET k ".repeat(50) };
-        let input: Vec<_> = [Trace::Decision(Slot::all().collect())]
-            .into_iter()
-            .chain(Slot::all().map(hold))
-            .collect();
+        let mut input = vec![Trace::Decision(Slot::all().collect())];
+        input.extend(Slot::all().map(hold));
         let bytes = encode(input.iter().map(|it| (transaction, it.clone())));
         let (transactions, traces): (Vec<_>, Vec<_>) = decode(&bytes).unzip();
         assert_eq!(transactions, vec![transaction; input.len()]);

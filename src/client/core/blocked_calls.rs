@@ -92,12 +92,8 @@ impl BlockedCalls {
         self.waiter_key(ticket).map(|key| self.remove(key)).is_some()
     }
 
-    fn complete(
-        &mut self,
-        key @ (ticket, _): WaitId,
-        served: Option<&[u8]>,
-        out: &mut Completions,
-    ) {
+    fn complete(&mut self, key: WaitId, served: Option<&[u8]>, out: &mut Completions) {
+        let (ticket, _) = key;
         let BlockedCall { evidence, waiting_reply, .. } = self.remove(key);
         let (number, reply) =
             served.map_or((0, waiting_reply), |reply| (Applied::SERVED, reply.to_vec()));

@@ -237,11 +237,8 @@ mod tests {
         assert_eq!(follow_redirects(&[]), (None, false));
         assert_eq!(follow_redirects(&[(0, 1, 2)]), (Some(2), false));
         assert_eq!(follow_redirects(&[(0, 1, 2), (1, 2, 3)]), (Some(3), false), "moved twice");
-        assert_eq!(
-            follow_redirects(&[(0, 1, 2), (1, 2, 1)]),
-            (Some(1), true),
-            "two name each other"
-        );
+        let bounce = [(0, 1, 2), (1, 2, 1)];
+        assert_eq!(follow_redirects(&bounce), (Some(1), true), "two name each other");
         assert_eq!(follow_redirects(&[(0, 1, 1)]), (Some(1), true), "one names itself");
         let round = [(0, 1, 2), (1, 2, 3), (2, 3, 1), (3, 1, 2)];
         assert_eq!(follow_redirects(&round), (Some(2), false));

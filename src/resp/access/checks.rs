@@ -176,11 +176,8 @@ impl AccessControl {
     /// This core's entries of `ACL LOG`, under IDs that no other core uses.
     pub(crate) fn acl_log_entries(&self, cx: &Context) -> Vec<LogEntry> {
         let (core, smp) = (u64::from(cx.settings.core), u64::from(cx.settings.smp));
-        self.acl()
-            .log
-            .entries()
-            .map(|entry| LogEntry { id: entry.id * smp + core, ..entry.clone() })
-            .collect()
+        let renumber = |entry: &LogEntry| LogEntry { id: entry.id * smp + core, ..entry.clone() };
+        self.acl().log.entries().map(renumber).collect()
     }
 }
 

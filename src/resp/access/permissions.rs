@@ -218,11 +218,7 @@ impl Violation {
     }
 
     pub(super) fn into_event(self, user: &User, context: &'static str) -> DenialEvent {
-        DenialEvent {
-            reason: self.reason,
-            context,
-            object: self.denied_name,
-            user: user.name().to_vec(),
-        }
+        let user = user.name().to_vec();
+        DenialEvent { reason: self.reason, context, object: self.denied_name, user }
     }
 }

@@ -46,10 +46,8 @@ impl PopDelivery {
             PushBackAction::SendStep => self.submit_push_back(cx, it),
             PushBackAction::Retry if cx.now.since(it.started_at) < PUSH_BACK_TIMEOUT => {
                 let due = cx.now + RETRY_BACKOFF.after_failing(cx.now.since(it.started_at));
-                self.push_back_retries.insert(
-                    self.push_back_retries.partition_point(|(at, _)| *at <= due),
-                    (due, it),
-                );
+                let position = self.push_back_retries.partition_point(|(at, _)| *at <= due);
+                self.push_back_retries.insert(position, (due, it));
             }
             PushBackAction::Done => {}
             PushBackAction::Retry | PushBackAction::Failed => tracing::warn!(

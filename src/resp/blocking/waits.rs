@@ -143,14 +143,12 @@ impl PopDelivery {
             progress =
                 WaitStep::Replied { reply: TIMEOUT_REPLY.to_vec().into(), is_recorded: false };
         }
-        if let WaitStep::Replied { reply, is_recorded: is_kept } = &progress
+        if let WaitStep::Replied { reply, is_recorded } = &progress
             && let Some(request) = blocked.takeover_request(reply)
         {
             restart_wait(&mut state, &pending, &request, blocked.has_waited);
-            release_wait_record(
-                cx,
-                &PopReply { wait: blocked.wait, reply: reply.clone(), is_recorded: *is_kept },
-            );
+            let (reply, is_recorded) = (reply.clone(), *is_recorded);
+            release_wait_record(cx, &PopReply { wait: blocked.wait, reply, is_recorded });
             return resume_connection(cx, tracker, state);
         }
         // Time spent waiting is neither latency nor idleness.
@@ -350,11 +348,9 @@ fn restart_wait(state: &mut Connection, pending: &Pending, request: &[u8], has_w
     state.complete(pending.index, true, |_| {});
     state.input.put_back(request);
     state.prefetch = Some(Box::default());
-    state.blocking.cross_group = Some(Box::new(CrossGroupWait {
-        started_at: pending.start,
-        has_waited,
-        ..CrossGroupWait::default()
-    }));
+    let wait =
+        CrossGroupWait { started_at: pending.start, has_waited, ..CrossGroupWait::default() };
+    state.blocking.cross_group = Some(Box::new(wait));
     if pending.no_reply && state.replies.mode == ReplyMode::On {
         state.replies.mode = ReplyMode::Skip;
     }

@@ -72,9 +72,9 @@ fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, Stri
     Ok(CoreQuery::Unblock(args.integer(2)?.cast_unsigned(), cancel))
 }
 
-/// Executes a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. The node of the client `caller` has authorized it.
-pub(super) fn serve_client_query(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> PubSubReply {
-    let query = parse_query(args, asker, gateway.acl.acl().users()).ok();
+/// Executes a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. The node of client `me` has authorized it.
+pub(super) fn serve_client_query(gateway: &mut Gateway, me: u64, args: Args<'_>) -> PubSubReply {
+    let query = parse_query(args, me, gateway.acl.acl().users()).ok();
     query.map_or_else(PubSubReply::default, |it| handle_client_request(gateway, &it))
 }
 

@@ -232,12 +232,10 @@ pub(super) fn node_report(
     {
         return state.fail(&format!("ERR Unknown node {name}"));
     }
-    let counts = state.command().id == Id::CLUSTER_COUNT_FAILURE_REPORTS;
-    cluster_reply(
-        gateway,
-        state,
-        |_, writer| if counts { writer.integer(0) } else { writer.array(0) },
-    )
+    if state.command().id == Id::CLUSTER_COUNT_FAILURE_REPORTS {
+        return cluster_reply(gateway, state, |_, writer| writer.integer(0));
+    }
+    cluster_reply(gateway, state, |_, writer| writer.array(0))
 }
 
 /// `CLUSTER LINKS` lists the failure detector's connections to the nodes that are up, with empty buffers.

@@ -45,10 +45,8 @@ fn execute_forwarded(
     } else if args.is_word(0, "script") {
         serve_kill(gateway, caller, args)
     } else if args.is_word(0, "info") {
-        PubSubReply {
-            names: [encode_key_counts(&gateway.cx, &stats())].into(),
-            ..PubSubReply::default()
-        }
+        let names = [encode_key_counts(&gateway.cx, &stats())].into();
+        PubSubReply { names, ..PubSubReply::default() }
     } else {
         if args.is_word(0, "sentinel") && args.len() == 4 {
             gateway.sentinel.remember_master_name(&args.text(3));

@@ -127,10 +127,8 @@ fn parse_changes(
     for at in (2..args.len()).step_by(2) {
         let known = by_name().find(|(name, _)| args.is_word(at, name));
         let (name, setting) = known.ok_or_else(|| {
-            format!(
-                "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
-                args.text(at)
-            )
+            let option = args.text(at);
+            format!("ERR Unknown option or number of arguments for CONFIG SET - '{option}'")
         })?;
         found.push((name, setting, args.text(at + 1)));
     }
@@ -183,12 +181,8 @@ pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &Clust
     for (name, kind) in settings() {
         let text = usable.get(name).filter(|&text| before.get(name) != Some(text));
         for (parameter, value) in text.and_then(|it| kind.parameters(it).ok()).unwrap_or_default() {
-            gateway.cx.change_parameter(ParameterChange {
-                parameter,
-                value,
-                stamp,
-                is_local: false,
-            });
+            let change = ParameterChange { parameter, value, stamp, is_local: false };
+            gateway.cx.change_parameter(change);
         }
     }
     let events = &mut gateway.pubsub.notifications;

@@ -457,11 +457,8 @@ mod tests {
             [Some(7), Some(2_000), Some(2_048), Some(1 << 30), None, None, None]
         );
         let changes = parse_limits("normal 1mb 512kb 9").expect("three limits");
-        let expected = [1 << 20, 512 << 10, 9];
-        assert_eq!(
-            changes,
-            ClientClass::Normal.limits().into_iter().zip(expected).collect::<Vec<_>>()
-        );
+        let expected = ClientClass::Normal.limits().into_iter().zip([1 << 20, 512 << 10, 9]);
+        assert_eq!(changes, expected.collect::<Vec<_>>());
         assert!(parse_limits("normal 1mb 1mb").is_err() && parse_limits("nobody 1 1 1").is_err());
     }
 }

@@ -8,7 +8,7 @@ use sunstar_client::Reply;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{CrossGroupPolicy, ExecReply, Step, Steps};
-use crate::protocol::{Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect};
+use crate::protocol::{Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect, StepResult};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -35,12 +35,7 @@ struct SwapDbJob {
 }
 
 impl MultiStep for SwapDbJob {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let partial =
             |failure| Failure::partly_executed(PartialEffect::SwappedBelowSlot(step.slot), failure);
         let reply =

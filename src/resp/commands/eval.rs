@@ -96,10 +96,9 @@ fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<
     if gateway.cx.rules.observes_scripts() {
         let is_restricted =
             state.auth.login.as_ref().is_some_and(|it| !it.user().has_all_permissions());
-        words.extend(
-            is_restricted
-                .then(|| [CLIENT_ID_PREFIX, state.client.id.to_string().as_bytes()].concat()),
-        );
+        if is_restricted {
+            words.push([CLIENT_ID_PREFIX, state.client.id.to_string().as_bytes()].concat());
+        }
         words.extend(gateway.monitors.is_active().then(|| MONITOR_FLAG.to_vec()));
     }
     words.join(&b' ')

@@ -14,9 +14,7 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::protocol::{
-    Args, EarlyExit, Failure, Refusal, Verdict, WriteFields, patterns, too_many_arguments,
-};
+use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict, WriteFields, patterns};
 use crate::routing::{READ_COMMAND, WRITE_COMMAND};
 use crate::scripts::{Libraries, LibrarySnapshot, LoadedLibrary, Program};
 
@@ -71,17 +69,6 @@ fn update_libraries(
     Ok(gateway.scripts.libraries.clone())
 }
 
-fn with_libraries(
-    gateway: &mut Gateway,
-    state: &mut Connection,
-    write: impl FnOnce(&Libraries, &mut Writer<'_>),
-) -> Verdict {
-    match current_libraries(gateway, state) {
-        Ok(libraries) => state.reply(|writer| write(&libraries, writer)),
-        Err(exit) => state.wait_or_fail(exit),
-    }
-}
-
 /// Whether the client is a cluster client, which sends the same change to every node and expects each to succeed.
 fn client_sends_to_all(cx: &Context, state: &Connection) -> bool {
     !state.mode().proxies() && cx.view.map.nodes.len() > 1
@@ -94,54 +81,42 @@ fn store_libraries(
     verb: &[u8],
     policy: &str,
     sources: &[Vec<u8>],
-) -> Verdict {
+) -> Handled {
     let encode = |(library, source): &LoadedLibrary| {
         let names = library.functions.iter().map(|function| function.name.as_bytes());
         call_of([library.name.as_bytes(), source].into_iter().chain(names))
     };
     let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();
-    let libraries: Vec<_> = match describe_libraries(gateway, state, &sources) {
-        Ok(libraries) => libraries.iter().map(encode).collect(),
-        Err(exit) => return state.wait_or_fail(exit),
-    };
-    let policy = if policy == "APPEND" && client_sends_to_all(&gateway.cx, state) {
-        "ENSURE"
-    } else {
-        policy
-    };
-    let words = [WRITE_COMMAND, verb, policy.as_bytes()]
-        .into_iter()
-        .chain(libraries.iter().map(Vec::as_slice));
+    let libraries: Vec<_> =
+        describe_libraries(gateway, state, &sources)?.iter().map(encode).collect();
+    let is_repeated = policy == "APPEND" && client_sends_to_all(&gateway.cx, state);
+    let policy = if is_repeated { "ENSURE" } else { policy };
+    let mut words = vec![WRITE_COMMAND, verb, policy.as_bytes()];
+    words.extend(libraries.iter().map(Vec::as_slice));
     state.libraries = None;
-    gateway.router.pass_to_registry(&mut gateway.cx, state, &words.collect::<Vec<_>>())
+    Ok(gateway.router.pass_to_registry(&mut gateway.cx, state, &words))
 }
 
-pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let last = args.len() - 1;
     if let Some(at) = (2..last).find(|&at| !args.is_word(at, "replace")) {
-        return state.fail(&format!("ERR Unknown option given: {}", args.text(at)));
+        return Err(format!("ERR Unknown option given: {}", args.text(at)).into());
     }
     let policy = if last > 2 { "REPLACE" } else { "APPEND" };
     store_libraries(gateway, state, b"LOAD", policy, &[args.at(last).to_vec()])
 }
 
-pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 4 {
-        return state.fail(&too_many_arguments(args));
-    }
+pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.check_max_count(4)?;
     let policy = ["APPEND", "FLUSH", "REPLACE"]
         .into_iter()
-        .find(|it| args.len() == 3 || args.is_word(3, it));
-    let error = match (policy, payload::read_functions(args.at(2))) {
-        (Some(policy), Ok(sources)) => {
-            return store_libraries(gateway, state, b"RESTORE", policy, &sources);
-        }
-        (None, _) => {
-            "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
-        }
-        (_, Err(_)) => "ERR DUMP payload version or checksum are wrong",
-    };
-    state.fail(error)
+        .find(|it| args.len() == 3 || args.is_word(3, it))
+        .ok_or(
+            "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
+        )?;
+    let sources = payload::read_functions(args.at(2))
+        .map_err(|_| "ERR DUMP payload version or checksum are wrong")?;
+    store_libraries(gateway, state, b"RESTORE", policy, &sources)
 }
 
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -150,84 +125,68 @@ pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'
     gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE_COMMAND, verb, args.at(2)])
 }
 
-pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 3 {
-        return state.fail(&too_many_arguments(args));
-    }
+pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.check_max_count(3)?;
     if args.len() == 3 && !args.is_word(2, "sync") && !args.is_word(2, "async") {
-        return state.fail("ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+        return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into());
     }
     // Without libraries, a flush needs no write, and so works under any cluster version.
-    match current_libraries(gateway, state) {
-        Ok(libraries) if libraries.loaded.is_empty() => state.reply_ok(),
-        Ok(_) => store_libraries(gateway, state, b"RESTORE", "FLUSH", &[]),
-        Err(exit) => state.wait_or_fail(exit),
+    if current_libraries(gateway, state)?.loaded.is_empty() {
+        return Ok(state.reply_ok());
     }
+    store_libraries(gateway, state, b"RESTORE", "FLUSH", &[])
 }
 
-pub(super) fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    with_libraries(gateway, state, |libraries, writer| {
-        writer.bulk(&payload::encode_functions(
-            libraries.loaded.iter().map(|(_, source)| &source[..]),
-        ));
-    })
+pub(super) fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
+    let libraries = current_libraries(gateway, state)?;
+    let sources = libraries.loaded.iter().map(|(_, source)| &source[..]);
+    Ok(state.reply(|writer| writer.bulk(&payload::encode_functions(sources))))
 }
 
-pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    with_libraries(gateway, state, |libraries, writer| {
+pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
+    let libraries = current_libraries(gateway, state)?;
+    Ok(state.reply(|writer| {
         writer.map(2);
-        writer.text("running_script");
-        writer.null();
-        writer.text("engines");
-        writer.map(1);
-        writer.text("LUA");
-        writer.map(2);
-        writer.text("libraries_count");
-        writer.amount(libraries.loaded.len());
-        writer.text("functions_count");
-        writer.amount(libraries.functions.len());
-    })
+        writer.field("running_script").null();
+        writer.field("engines").map(1);
+        writer.field("LUA").map(2);
+        writer.field("libraries_count").amount(libraries.loaded.len());
+        writer.field("functions_count").amount(libraries.functions.len());
+    }))
 }
 
 pub(super) fn function_list(
     gateway: &mut Gateway,
     state: &mut Connection,
     args: Args<'_>,
-) -> Verdict {
+) -> Handled {
     let (mut words, mut pattern, mut with_code) = (args.iter_from(2), None, false);
     while let Some(word) = words.next() {
         if word.eq_ignore_ascii_case(b"withcode") && !with_code {
             with_code = true;
         } else if !word.eq_ignore_ascii_case(b"libraryname") || pattern.is_some() {
-            return state.fail(&format!("ERR Unknown argument {}", String::from_utf8_lossy(word)));
+            return Err(format!("ERR Unknown argument {}", String::from_utf8_lossy(word)).into());
         } else if let Some(given) = words.next() {
             pattern = Some(given);
         } else {
-            return state.fail("ERR library name argument was not given");
+            return Err("ERR library name argument was not given".into());
         }
     }
-    let libraries = match current_libraries(gateway, state) {
-        Ok(libraries) => libraries,
-        Err(exit) => return state.wait_or_fail(exit),
-    };
+    let libraries = current_libraries(gateway, state)?;
     let pattern = pattern.unwrap_or(b"*");
-    match patterns::filter_by_patterns([pattern], &libraries.loaded, |&(it, _)| &it.name) {
-        Ok(listed) => state.reply(|writer| {
-            writer.array(listed.len());
-            for (library, source) in listed {
-                describe_library(library, with_code.then_some(source), writer);
-            }
-        }),
-        Err(error) => state.fail(error),
-    }
+    let listed = patterns::filter_by_patterns([pattern], &libraries.loaded, |&(it, _)| &it.name)?;
+    Ok(state.reply(|writer| {
+        writer.list(listed, |(library, source), writer| {
+            describe_library(library, with_code.then_some(source), writer);
+        });
+    }))
 }
 
 fn describe_library(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
     writer.map(3 + usize::from(source.is_some()));
     writer.text_field("library_name", &library.name);
     writer.text_field("engine", "LUA");
-    writer.text("functions");
-    writer.array(library.functions.len());
+    writer.field("functions").array(library.functions.len());
     for function in &library.functions {
         writer.map(3);
         writer.text_field("name", &function.name);
@@ -236,8 +195,7 @@ fn describe_library(library: &Library, source: Option<&[u8]>, writer: &mut Write
             Some(description) => writer.bulk(description),
             None => writer.null(),
         }
-        writer.text("flags");
-        writer.simple_set(&function.flags.names());
+        writer.field("flags").simple_set(&function.flags.names());
     }
     if let Some(source) = source {
         writer.text_field("library_code", source);

@@ -92,10 +92,8 @@ impl SectionText {
     }
 }
 
-fn server_section(
-    InfoInputs { cx, listener, is_sentinel, .. }: InfoInputs<'_>,
-    text: &mut SectionText,
-) {
+fn server_section(inputs: InfoInputs<'_>, text: &mut SectionText) {
+    let InfoInputs { cx, listener, is_sentinel, .. } = inputs;
     // StackExchange.Redis accepts a Sentinel only if `redis_mode` is `sentinel`.
     let mode = if is_sentinel { "sentinel" } else { listener.redis_mode.name() };
     let settings = &cx.settings;
@@ -304,10 +302,9 @@ fn cpu_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
 }
 
 fn command_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    for (name, CommandCounters { calls, total_time: took, rejected, failed, .. }) in
-        report.statistics.used_commands()
-    {
-        let (took, mean) = (took.0, format_ratio(took.0, *calls));
+    for (name, counters) in report.statistics.used_commands() {
+        let CommandCounters { calls, total_time, rejected, failed, .. } = counters;
+        let (took, mean) = (total_time.0, format_ratio(total_time.0, *calls));
         let times = format!("calls={calls},usec={took},usec_per_call={mean}");
         let failures = format!("rejected_calls={rejected},failed_calls={failed}");
         text.put(format!("cmdstat_{name}"), format!("{times},{failures}"));

@@ -18,7 +18,7 @@ use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Traits, Work};
 use crate::protocol::{
     Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect, Refusal, Rope, SharedBytes,
-    Verdict,
+    StepResult, Verdict,
 };
 use crate::routing::{MultiStep, NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
 
@@ -57,12 +57,8 @@ impl ScanPage {
             return Err(BAD_REPLY);
         };
         let items = reply.slice(reader.position()..reply.len());
-        Ok(Self {
-            next_slot: u16::try_from(next).unwrap_or(SLOT_COUNT),
-            cursor_or_count,
-            count,
-            items,
-        })
+        let next_slot = u16::try_from(next).unwrap_or(SLOT_COUNT);
+        Ok(Self { next_slot, cursor_or_count, count, items })
     }
 
     /// The slots with keys that `COUNTSLOTS` has named.
@@ -134,7 +130,7 @@ struct Scan {
 }
 
 impl MultiStep for Scan {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
+    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
         let is_over_budget = steps.free_budget == 0 && self.keys.len() > OVER_BUDGET_BYTES_MAX;
         if self.count_hint.is_none() && is_over_budget {
@@ -176,7 +172,7 @@ pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<
 struct DbSize(i64);
 
 impl MultiStep for DbSize {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
+    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
         self.0 += page.cursor_or_count;
         steps.count_keys_from(page.next_slot, 0);
@@ -223,12 +219,7 @@ impl RandomKey {
 }
 
 impl MultiStep for RandomKey {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let reply = outcome?;
         match Reader::new(&reply).token() {
             Ok(Token::Null) => self.search_from(step.slot.number() + 1, steps),
@@ -281,12 +272,7 @@ struct Flush {
 }
 
 impl MultiStep for Flush {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         steps.database = u8::try_from(step.tag).expect("each part is a database");
         let taken = outcome.and_then(|reply| {
             // `FLUSHSLOT` returns how many keys are left in the slot.
@@ -341,10 +327,6 @@ fn read_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[
     let call = Scope::of(state.modes.database).around(call).into();
     let traits = Traits::READS | Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
     let command = state.command().container();
-    gateway.router.execute_work(
-        &mut gateway.cx,
-        state,
-        command,
-        Work::from_call(call, vec![slot], traits),
-    )
+    let work = Work::from_call(call, vec![slot], traits);
+    gateway.router.execute_work(&mut gateway.cx, state, command, work)
 }

@@ -7,7 +7,7 @@ use sunstar_base::sources::Name;
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, EarlyExit, Failure, Refusal, Verdict};
+use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict};
 use crate::routing::{READ_COMMAND, WRITE_COMMAND};
 use crate::scripts::Program;
 
@@ -23,11 +23,9 @@ pub(super) fn script_by_sha(
     if let Some(program) = gateway.scripts.cache.by_sha.get(&sha) {
         return Ok(program.clone());
     }
-    let source = gateway
-        .router
-        .fetch_from_registry(&mut gateway.cx, state, &[READ_COMMAND, b"SOURCE", &sha])?
-        .ok_or(NO_SCRIPT)?;
-    Ok(gateway.scripts.cache.insert(&source)?)
+    let words = [READ_COMMAND, b"SOURCE", &sha];
+    let source = gateway.router.fetch_from_registry(&mut gateway.cx, state, &words)?;
+    Ok(gateway.scripts.cache.insert(&source.ok_or(NO_SCRIPT)?)?)
 }
 
 /// Looks a script up by source. A new one is registered first, so that `EVALSHA` then finds it on any node.
@@ -53,15 +51,10 @@ pub(super) fn script_by_source(
     Ok(gateway.scripts.cache.insert(source)?)
 }
 
-pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match gateway.scripts.cache.add(args.at(2)) {
-        Ok(()) => gateway.router.pass_to_registry(
-            &mut gateway.cx,
-            state,
-            &[WRITE_COMMAND, b"KEEP", args.at(2)],
-        ),
-        Err(error) => state.fail(&error),
-    }
+pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    gateway.scripts.cache.add(args.at(2))?;
+    let words = [WRITE_COMMAND, b"KEEP", args.at(2)];
+    Ok(gateway.router.pass_to_registry(&mut gateway.cx, state, &words))
 }
 
 pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -80,14 +73,12 @@ pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
 }
 
-pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     if args.len() > 3 || args.len() == 3 && !args.is_word(2, "sync") && !args.is_word(2, "async") {
-        return state.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+        return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into());
     }
-    match gateway.router.fetch_from_registry(&mut gateway.cx, state, &[WRITE_COMMAND, b"FORGET"]) {
-        Ok(_) => gateway.broadcast(state, CoreQuery::FlushScripts),
-        Err(exit) => state.wait_or_fail(exit),
-    }
+    gateway.router.fetch_from_registry(&mut gateway.cx, state, &[WRITE_COMMAND, b"FORGET"])?;
+    Ok(gateway.broadcast(state, CoreQuery::FlushScripts))
 }
 
 pub(super) fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {

@@ -20,7 +20,7 @@ use sunstar_wire::pubsub::{PubSubReply, Request};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{AccessMode, ExecReply, Step, Steps};
-use crate::protocol::{Args, CallResult, Failure, Verdict, encode_request};
+use crate::protocol::{Args, CallResult, StepResult, Verdict, encode_request};
 use crate::routing::MultiStep;
 
 /// The setting for how long a script across groups must have run before it is killed, and its default in milliseconds.
@@ -94,7 +94,7 @@ struct KillJob {
 }
 
 impl MultiStep for KillJob {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
+    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let waited_ms = (steps.now.since(self.started_at).0 / 1_000).cast_signed();
         let reply = outcome.ok().and_then(|it| Reply::read(&it));
         self.is_stopped |= matches!(reply, Some(Reply::Integer(ago_ms)) if ago_ms < waited_ms);

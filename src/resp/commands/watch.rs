@@ -16,7 +16,9 @@ use sunstar_client::Reply;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{AccessMode, ExecReply, Step, Steps, WATCHED_BYTES_MAX, WatchedKey, Watchlist};
-use crate::protocol::{Args, BAD_REPLY, CallResult, Failure, KeyError, OOM_ERROR, Verdict, keys};
+use crate::protocol::{
+    Args, BAD_REPLY, CallResult, KeyError, OOM_ERROR, StepResult, Verdict, keys,
+};
 use crate::routing::MultiStep;
 
 /// The maximum bytes of watched keys that are exempt from the memory budget.
@@ -93,12 +95,7 @@ struct PendingWatch {
 }
 
 impl MultiStep for PendingWatch {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(BAD_REPLY) };
         let versions = self.versions.get_mut(&step.slot).expect("it was asked");
         let unknown = versions.iter_mut().filter(|(_, token)| token.is_none());

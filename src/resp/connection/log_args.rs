@@ -75,13 +75,10 @@ impl InFlightArgs {
     }
 
     pub(crate) fn get(&self, position: u64) -> Option<LogArgs> {
-        let at = self
-            .offsets_by_position
-            .binary_search_by_key(&position, |&(position, _)| position)
-            .ok()?;
-        let end =
-            self.offsets_by_position.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
-        Some(LogArgs(self.bytes[self.offsets_by_position[at].1..end].to_vec()))
+        let offsets = &self.offsets_by_position;
+        let at = offsets.binary_search_by_key(&position, |&(position, _)| position).ok()?;
+        let end = offsets.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
+        Some(LogArgs(self.bytes[offsets[at].1..end].to_vec()))
     }
 }
 

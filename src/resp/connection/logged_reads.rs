@@ -1,14 +1,14 @@
-//! Reads that travel through the log, so that a pipeline of reads and writes is one burst (a batch in flight together).
+//! Reads that travel through the log, so that a pipeline of reads and writes is one batch in flight.
 //!
-//! A plain read bypasses the log. To see the write before it and miss the write after it, it needs a burst of
+//! A plain read bypasses the log. To see the write before it and miss the write after it, it needs a batch of
 //! its own. A *logged read* is a call in the frame of those writes instead, and runs in its place among them.
 //! Every replica executes it and the session stores its reply, so a read is logged only where that saves a round:
 //!
 //! - behind a logged command on its slot;
-//! - throughout a burst, if a write followed a read of its slot in the previous burst of the same pipeline.
+//! - throughout a batch, if a write followed a read of its slot in the previous batch of the same pipeline.
 //!
 //! **Fallback.** A full disk refuses a whole frame, and so does full memory unless the frame only deletes. Yet
-//! reads and deletes must work then. Failed commands therefore wait in the queue until the rest of the burst has
+//! reads and deletes must work then. Failed commands therefore wait in the queue until the rest of the batch has
 //! its outcome, and are then submitted again without logged reads. A command is not repeated if a later one on its
 //! slot may have been executed.
 

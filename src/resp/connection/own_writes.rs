@@ -26,10 +26,8 @@ impl Connection {
             && !self.multi.is_in_exec
             && let Some(tracking) = &mut self.tracking
         {
-            tracking
-                .own_writes
-                .placeholder_reply
-                .get_or_insert_with(|| self.replies.reserve_position());
+            let placeholder = &mut tracking.own_writes.placeholder_reply;
+            placeholder.get_or_insert_with(|| self.replies.reserve_position());
         }
     }
 

@@ -44,10 +44,9 @@ impl ClientPacing {
     #[inline]
     pub(crate) fn record_input(&mut self, now: Time) -> bool {
         let Some(deadline) = self.input_deadline.take() else { return false };
-        self.closed_loop_score = self
-            .closed_loop_score
-            .saturating_add_signed(if now <= deadline { 1 } else { -1 })
-            .min(2 * CLOSED_LOOP_SCORE);
+        let change = if now <= deadline { 1 } else { -1 };
+        let score = self.closed_loop_score.saturating_add_signed(change);
+        self.closed_loop_score = score.min(2 * CLOSED_LOOP_SCORE);
         self.awaited_phase.take_if(|it| *it == ClientPhase::AwaitingInput).is_some()
     }
 }

@@ -100,22 +100,17 @@ impl Pending {
     }
 
     fn write_success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
-        match (self.shape, applied.effect) {
-            (
-                ReplyShape::Ok
-                | ReplyShape::PartialExec
-                | ReplyShape::Step { .. }
-                | ReplyShape::Watcher
-                | ReplyShape::ToSequencer(_),
-                _,
-            ) => {
-                writer.ok();
-            }
-            (ReplyShape::Number, _) => writer.integer(applied.number),
-            (ReplyShape::Value, Effect::Done) => writer.bulk(applied.value),
-            (ReplyShape::Value, _) => writer.null(),
-            (ReplyShape::Transaction, _) if applied.value == b"_\r\n" => writer.null_array(),
-            (ReplyShape::Raw | ReplyShape::Transaction, _) => write_encoded(applied.value, writer),
+        match self.shape {
+            ReplyShape::Ok
+            | ReplyShape::PartialExec
+            | ReplyShape::Step { .. }
+            | ReplyShape::Watcher
+            | ReplyShape::ToSequencer(_) => writer.ok(),
+            ReplyShape::Number => writer.integer(applied.number),
+            ReplyShape::Value if applied.effect == Effect::Done => writer.bulk(applied.value),
+            ReplyShape::Value => writer.null(),
+            ReplyShape::Transaction if applied.value == b"_\r\n" => writer.null_array(),
+            ReplyShape::Raw | ReplyShape::Transaction => write_encoded(applied.value, writer),
         }
     }
 }

@@ -8,7 +8,7 @@
 //! | the log has refused it together with a logged read | `context/resending.rs`, outside the log (`logged_reads`) |
 //!
 //! **Window.** Commands are sent in rounds. A round has at most twice as many as got through in the last one, so a
-//! burst that is stopped at every command still costs linear time.
+//! batch that is stopped at every command still costs linear time.
 //!
 //! **Outages.** Once a command has timed out waiting for its group or slot, the queued commands for that group or slot
 //! get its error. Otherwise each of them would wait as long again.
@@ -219,10 +219,8 @@ impl Queue {
         let window = self.send_window;
         assert!((WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&window), "a window of {window}");
         let positions: Vec<_> = self.iter().map(|it| it.pending.index).collect();
-        assert!(
-            positions.is_sorted_by(|a, b| a < b),
-            "queued commands are out of order: {positions:?}"
-        );
+        let is_ordered = positions.is_sorted_by(|a, b| a < b);
+        assert!(is_ordered, "queued commands are out of order: {positions:?}");
         for command in self.iter() {
             let is_batched = matches!(command.reason, Reason::Locked { .. });
             assert_eq!(is_batched, is_locked, "{command:?} is in the wrong kind of burst");
@@ -239,10 +237,8 @@ impl QueuedCommand {
 
 /// Whether a rejection means that the group or slot was unavailable until the call's deadline.
 pub(crate) const fn is_outage(rejection: Rejection) -> bool {
-    matches!(
-        rejection,
-        Rejection::Unreachable | Rejection::NoLeader | Rejection::TimedOut | Rejection::SlotMoving
-    )
+    use Rejection::{NoLeader, SlotMoving, TimedOut, Unreachable};
+    matches!(rejection, Unreachable | NoLeader | TimedOut | SlotMoving)
 }
 
 #[cfg(test)]

@@ -315,13 +315,8 @@ impl Connection {
     fn defer_reply(&mut self, started_at: Time) -> DeferredReply {
         let (position, no_reply) =
             (self.replies.reserve_position(), self.replies.mode != ReplyMode::On);
-        DeferredReply {
-            connection: self.id,
-            position,
-            no_reply,
-            command: self.command(),
-            started_at,
-        }
+        let command = self.command();
+        DeferredReply { connection: self.id, position, no_reply, command, started_at }
     }
 
     /// Keeps the arguments of the command that was just begun, for the slow log.

@@ -78,9 +78,8 @@ impl ChangedKeys {
 }
 
 impl Tracking {
-    pub(crate) fn new(
-        TrackingOptions { mode, no_loop, redirect: target }: TrackingOptions,
-    ) -> Self {
+    pub(crate) fn new(options: TrackingOptions) -> Self {
+        let TrackingOptions { mode, no_loop, redirect: target } = options;
         let redirection = target.map(|target| Redirect { target, ..Redirect::default() });
         Self { mode, redirection, no_loop, ..Self::default() }
     }

@@ -102,10 +102,8 @@ impl Context {
         let idle = Micros::from_secs(parameters.get_u64(Parameter::IdleSeconds));
         for state in self.connections.iter() {
             let [_, _, seconds] = limits_of(state).map(|limit| parameters.get_u64(limit));
-            let is_slow = state
-                .replies
-                .over_soft_limit_since
-                .is_some_and(|since| self.now.since(since) >= Micros::from_secs(seconds));
+            let is_long_ago = |since| self.now.since(since) >= Micros::from_secs(seconds);
+            let is_slow = state.replies.over_soft_limit_since.is_some_and(is_long_ago);
             let active_at = state.client.last_active.max(state.replies.last_read_at);
             let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
             let is_idle = is_silent

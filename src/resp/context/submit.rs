@@ -29,9 +29,8 @@ impl Context {
     /// call.
     pub(crate) fn change_parameter(&mut self, change: ParameterChange) {
         self.stats.parameters.apply_change(change);
-        self.calls
-            .client
-            .limit_strings(self.stats.parameters.get_usize(Parameter::ArgumentBytesMax));
+        let bytes_max = self.stats.parameters.get_usize(Parameter::ArgumentBytesMax);
+        self.calls.client.limit_strings(bytes_max);
     }
 
     /// Submits a single-slot command. Returns its ticket and the shape of its reply, or the error to reply with.

@@ -192,12 +192,8 @@ impl Gateway {
                 return self.router.handle_step(&mut self.cx, job_id, step, reply, pending);
             }
             ReplyShape::ToSequencer(call) => {
-                let lookups = self.router.sequencer.handle_read_reply(
-                    &mut self.cx.connections,
-                    pending.connection,
-                    call,
-                    reply,
-                );
+                let (sequencer, clients) = (&mut self.router.sequencer, &mut self.cx.connections);
+                let lookups = sequencer.handle_read_reply(clients, pending.connection, call, reply);
                 return self.cx.stats.statistics.add_lookups(lookups);
             }
             _ => {}

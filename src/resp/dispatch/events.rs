@@ -47,10 +47,8 @@ impl Gateway {
         }
         self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());
         let own = PeerCore { node: self.cx.view.node, core: CoreId(self.cx.settings.core) };
-        self.cx
-            .calls
-            .client
-            .limit_links(self.cx.rules.relays_hang_ups().then_some(own), self.cx.settings.smp);
+        let own = self.cx.rules.relays_hang_ups().then_some(own);
+        self.cx.calls.client.limit_links(own, self.cx.settings.smp);
     }
 
     /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.
@@ -132,10 +130,8 @@ impl Gateway {
         let listener = self.cx.listeners.find_by_address(to);
         if !self.cx.can_accept_client(elsewhere) {
             let also = if listener.redis_mode.proxies() { "" } else { " + cluster connections" };
-            return self.cx.reject_connection(
-                connection,
-                &format!("ERR max number of clients{also} reached"),
-            );
+            let error = format!("ERR max number of clients{also} reached");
+            return self.cx.reject_connection(connection, &error);
         }
         if self.acl.acl().blocks_ip(from.ip()) {
             return self.cx.reject_connection(connection, &LoginError::ProtectedMode.to_string());
@@ -531,12 +527,8 @@ impl Gateway {
                 self.cx.outbox.emit(Output::PubSub(ToBroker::BatchServed(id, answers)));
             }
             ToGateway::BatchDone(ticket, answers) => {
-                self.pubsub.complete_request(
-                    &mut self.cx,
-                    &mut self.broadcasts,
-                    ticket,
-                    Some(&answers),
-                );
+                let Self { pubsub, cx, broadcasts, .. } = self;
+                pubsub.complete_request(cx, broadcasts, ticket, Some(&answers));
             }
             ToGateway::Refused(ticket) => {
                 self.pubsub.complete_request(&mut self.cx, &mut self.broadcasts, ticket, None);

@@ -26,10 +26,8 @@ fn is_forbidden_in_multi(command: &'static Command, args: Args<'_>) -> bool {
     match command.id {
         Id::Transaction(_) => command.id != Id::UNWATCH,
         Id::CLIENT_REPLY => !args.is_word(2, "on"),
-        id => matches!(
-            id,
-            Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SAVE | Id::SWAPDB | Id::SYNC
-        ),
+        Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SAVE | Id::SWAPDB | Id::SYNC => true,
+        _ => false,
     }
 }
 
@@ -152,14 +150,8 @@ impl Gateway {
             &mut ExecCall::Unsent(command, plan, ref mut work) => {
                 let work = std::mem::take(&mut **work);
                 exec.keyed_call = ExecCall::InFlight;
-                let status = self.router.begin_work(
-                    &mut self.cx,
-                    state,
-                    command,
-                    ReplyShape::PartialExec,
-                    plan,
-                    work,
-                );
+                let (cx, shape) = (&mut self.cx, ReplyShape::PartialExec);
+                let status = self.router.begin_work(cx, state, command, shape, plan, work);
                 if status != Verdict::InFlight {
                     let failure =
                         Failure::Redis(ErrorClass::Invalid, NOT_EXECUTED_ERROR.to_owned());

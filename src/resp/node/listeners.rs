@@ -30,10 +30,8 @@ impl RedisMode {
     /// Returns the scope of a single-slot command. A non-cluster client's `SORT` patterns may reach other slots.
     #[inline]
     pub(crate) const fn scope_of(self, command: &Command, database: u8) -> Scope {
-        Scope {
-            database,
-            is_across: self.proxies() && matches!(command.id, Id::SORT | Id::SORT_RO),
-        }
+        let is_across = self.proxies() && matches!(command.id, Id::SORT | Id::SORT_RO);
+        Scope { database, is_across }
     }
 
     /// The mode's name in `HELLO` and `INFO`.

@@ -134,11 +134,8 @@ impl Default for Parameters {
         for &(parameter, value) in DEFAULTS {
             values[parameter as usize] = value;
         }
-        Self {
-            values,
-            change_stamps: [ChangeStamp(Time(0), 0); PARAMETER_COUNT],
-            is_local: [false; PARAMETER_COUNT],
-        }
+        let change_stamps = [ChangeStamp(Time(0), 0); PARAMETER_COUNT];
+        Self { values, change_stamps, is_local: [false; PARAMETER_COUNT] }
     }
 }
 

@@ -99,10 +99,8 @@ impl Sentinel {
         }
         for (view, announced_status) in [(old, NodeStatus::Up), (new, NodeStatus::New)] {
             for (node, addresses) in plain_nodes(view) {
-                let known = self
-                    .nodes
-                    .entry(node)
-                    .or_insert(MonitoredNode { addresses: String::new(), announced_status });
+                let unseen = MonitoredNode { addresses: String::new(), announced_status };
+                let known = self.nodes.entry(node).or_insert(unseen);
                 addresses.clone_into(&mut known.addresses);
             }
         }
@@ -133,10 +131,8 @@ impl Sentinel {
         }
         let master =
             leader.filter(|&it| is_up(it)).or_else(|| Some(plain_nodes(view).next()?.0))?;
-        let demoted = self
-            .announced_master
-            .replace(master)
-            .filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
+        let previous = self.announced_master.replace(master);
+        let demoted = previous.filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
         let mut update = Announcement { master, events: Vec::new(), has_new_node: false };
         for (&node, known) in &mut self.nodes {
             let now = if is_up(node) { NodeStatus::Up } else { NodeStatus::Down };

@@ -226,10 +226,8 @@ fn plan_without_commit(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if work.has(Traits::KEYSPACE) && !work.has(Traits::TRANSACTION) {
         // A flush can safely be split by slot. `SWAPDB` cannot, but is split anyway unless the policy forbids it.
         let is_refused = is_strict && work.has(Traits::INDIVISIBLE) && !at.is_single_group;
-        return Plan::exclusive(
-            if is_refused { Route::CrossSlot } else { Route::Split },
-            AccessMode::Write,
-        );
+        let route = if is_refused { Route::CrossSlot } else { Route::Split };
+        return Plan::exclusive(route, AccessMode::Write);
     }
     let may_split = !is_strict && !work.has(Traits::INDIVISIBLE);
     let (route, takes_rounds) = if !at.redis_mode.proxies() || work.has(Traits::ONCE) {

@@ -144,10 +144,8 @@ impl SplitCommand {
             call.append_range(calls, head.clone());
             push_argument(call.tail(), own.len().to_string().as_bytes());
             for at in own {
-                call.append_range(
-                    calls,
-                    pairs[2 * at].start - size_of::<u32>()..pairs[2 * at + 1].end,
-                );
+                let pair = pairs[2 * at].start - size_of::<u32>()..pairs[2 * at + 1].end;
+                call.append_range(calls, pair);
             }
             call.append_range(calls, tail.clone());
             self.add_slot_call(slots[own[0]], &call, iter::once(0..call.len()), own.to_vec());

@@ -51,7 +51,7 @@ pub(crate) fn unknown_command(args: Args<'_>) -> String {
     format!("ERR unknown command '{name}', with args beginning with: {arguments}")
 }
 
-pub(crate) fn too_many_arguments(args: Args<'_>) -> String {
+fn too_many_arguments(args: Args<'_>) -> String {
     let (container, word) = (args.text(0).to_ascii_uppercase(), args.text(1));
     format!(
         "ERR unknown subcommand or wrong number of arguments for '{word}'. Try {container} HELP."

@@ -24,6 +24,9 @@ pub(crate) const UNANSWERED_WRITE: Failure = Failure::Unknown(Uncertainty::Unans
 /// The reply to a call, still encoded, or its failure.
 pub(crate) type CallResult = Result<super::SharedBytes, Failure>;
 
+/// The result of handling one step of a multi-step command. A failure becomes the command's reply.
+pub(crate) type StepResult = Result<(), Failure>;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The client core says that the call did not and will not run.

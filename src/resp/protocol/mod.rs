@@ -15,12 +15,11 @@ pub(crate) use args::{Args, ENVELOPE_BYTES_MAX, IN_PLACE_LIMITS, ONCE_INNER_INDE
 pub(crate) use budget::{MemoryBudget, MemoryCharge};
 pub(crate) use errors::{
     CLUSTER_DISABLED, ECHOED_BYTES_MAX, NO_MAJORITY, NOT_AN_INTEGER, OOM_ERROR, SHUTDOWN_ERROR,
-    SYNTAX_ERROR, VALUE_TOO_LARGE, arity_text, printable_prefix, too_many_arguments,
-    unknown_command, wrong_arity,
+    SYNTAX_ERROR, VALUE_TOO_LARGE, arity_text, printable_prefix, unknown_command, wrong_arity,
 };
 pub(crate) use failure::{
-    BAD_REPLY, CallResult, ErrorClass, Failure, PartialEffect, Refusal, UNANSWERED_WRITE,
-    reply_or_failure,
+    BAD_REPLY, CallResult, ErrorClass, Failure, PartialEffect, Refusal, StepResult,
+    UNANSWERED_WRITE, reply_or_failure,
 };
 pub(crate) use fields::{WriteFields, encode_request};
 pub(crate) use keys::{CROSS_SLOT, KeyError, declared_keys};

@@ -44,10 +44,8 @@ impl PubSub {
             (state.replies.out.split_off(start), self.subscription_filter.announced.clone());
         let reply = DeferredReply { no_reply: true, ..state.begin_exclusive(cx.now) };
         self.subscription_filter.waiting_commands += 1;
-        self.announce_filter(
-            cx,
-            Waiter::Subscription(Box::new(SubscribeAck { reply, replies, awaited_filter })),
-        );
+        let ack = SubscribeAck { reply, replies, awaited_filter };
+        self.announce_filter(cx, Waiter::Subscription(Box::new(ack)));
         Verdict::InFlight
     }
 

@@ -62,7 +62,7 @@ impl PubSub {
     pub(crate) fn counts(&self) -> PubSubCounts {
         use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
         let hash = |name| BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
-        let hashes = self.subscribers.each_ref().map(|hashes| hashes.keys().map(hash).collect());
+        let hashes = self.subscribers.each_ref().map(|by_name| by_name.keys().map(hash).collect());
         PubSubCounts { clients: self.clients().len() as u64, hashes }
     }
 

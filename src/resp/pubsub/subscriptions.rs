@@ -53,10 +53,9 @@ impl PubSub {
     /// Removes all of a connection's subscriptions, without sending confirmations.
     pub(crate) fn remove_all(&mut self, state: &mut Connection) {
         for kind in Kind::ALL {
-            state
-                .channels(kind)
-                .iter()
-                .for_each(|name| self.remove_subscription(state, kind, name));
+            for name in state.channels(kind) {
+                self.remove_subscription(state, kind, &name);
+            }
         }
     }
 
@@ -127,10 +126,8 @@ impl Connection {
 
     /// Writes a subscribe or unsubscribe confirmation; no reply may be pending. As in Redis, `CLIENT REPLY` is ignored.
     pub(crate) fn write_ack(&mut self, words: [&'static str; 3], kind: Kind, name: Option<&[u8]>) {
-        self.confirmation_writer(words, kind, name)(&mut Writer::new(
-            &mut self.replies.out,
-            self.replies.protocol,
-        ));
+        let write = self.confirmation_writer(words, kind, name);
+        write(&mut Writer::new(&mut self.replies.out, self.replies.protocol));
     }
 
     fn confirmation_writer<'a>(

@@ -22,7 +22,9 @@ use crate::plan::{
     CALL_OVERHEAD_MAX, CallKind, ExecReply, MergeInfo, Plan, Route, Sharing, Step, Steps, Traits,
     Work, hash_prefix_of, is_one_slot,
 };
-use crate::protocol::{BAD_REPLY, CallResult, Failure, Refusal, Rope, UNANSWERED_WRITE};
+use crate::protocol::{
+    BAD_REPLY, CallResult, Failure, Refusal, Rope, StepResult, UNANSWERED_WRITE,
+};
 
 /// An atomic command or transaction in flight: as an optimistic single-group call, a two-round read, or a commit.
 #[derive(Debug)]
@@ -190,12 +192,7 @@ impl AtomicJob {
 }
 
 impl MultiStep for AtomicJob {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let outcome = match &mut self.phase {
             Phase::Optimistic => self.handle_optimistic(outcome, steps),
             Phase::Reading(read) => {

@@ -9,7 +9,7 @@ use super::state::{MultiStep, Router};
 use crate::context::Context;
 use crate::node::RedisMode;
 use crate::plan::{Step, Steps};
-use crate::protocol::{CallResult, Failure, Refusal};
+use crate::protocol::{CallResult, Refusal, StepResult};
 
 /// How often a core deletes its commit decision records, in one batch. Individually, each would cost a disk write.
 const CLEANUP_PERIOD: Micros = Micros::from_millis(20);
@@ -118,12 +118,7 @@ impl BatchCommit {
 }
 
 impl MultiStep for BatchCommit {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         self.absorb_new_members();
         if let Some(outcome) = self.commit.handle_outcome(step.slot, outcome, steps) {
             self.report_decision(outcome);

@@ -24,7 +24,7 @@ use super::read_ahead::{ReadAhead, ReadAheadWindow};
 use super::state::MultiStep;
 use crate::connection::{Connection, ReplyShape};
 use crate::plan::{ExecReply, Plan, Step, Steps, Work};
-use crate::protocol::{BAD_REPLY, CallResult, Failure};
+use crate::protocol::{BAD_REPLY, CallResult, Failure, StepResult};
 
 /// The largest scan reply, in bytes, to retry atomically. A retry passes through the logs and blocks all clients.
 const ATOMIC_RETRY_BYTES_MAX: usize = 16 << 20;
@@ -89,7 +89,7 @@ impl<J: MultiStep> ConsistentScan<J> {
         step: Step,
         outcome: CallResult,
         steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    ) -> StepResult {
         let is_first = self.bytes == 0;
         self.bytes += outcome.as_ref().map_or(0, |reply| reply.len());
         self.scan.take(step, outcome, steps)?;
@@ -103,12 +103,7 @@ impl<J: MultiStep> ConsistentScan<J> {
 }
 
 impl<J: MultiStep> MultiStep for ConsistentScan<J> {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let result = match &mut self.phase {
             Phase::StampingBefore(stamps) | Phase::StampingAfter(stamps) => {
                 let (result, sum) = (stamps.take(step, outcome, steps), stamps.job.0);
@@ -166,7 +161,7 @@ impl VersionStampSum {
 }
 
 impl MultiStep for VersionStampSum {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
+    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if outcome.as_ref().is_err_and(Failure::is_unknown_call) {
             self.0 = None;
             return Ok(());

@@ -4,7 +4,7 @@ use super::atomic::AtomicJob;
 use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Request, Step, Steps};
-use crate::protocol::{CallResult, Failure, Refusal};
+use crate::protocol::{CallResult, Failure, Refusal, StepResult};
 
 #[derive(Debug)]
 pub(super) struct LegacyFlush<J> {
@@ -23,12 +23,7 @@ impl<J> LegacyFlush<J> {
 }
 
 impl<J: MultiStep> MultiStep for LegacyFlush<J> {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let Some(atomic) = &mut self.atomic_job else {
             return self.per_slot_job.take(step, outcome, steps);
         };

@@ -11,7 +11,7 @@ use sunstar_txn::{Answer, Step as Kind};
 use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Step, Steps};
-use crate::protocol::{CallResult, Failure, Rope};
+use crate::protocol::{CallResult, Failure, Rope, StepResult};
 
 /// Wraps a command that only reads, so that each read waits for earlier locked batches.
 #[derive(Debug)]
@@ -50,12 +50,7 @@ impl<J> LockAwareScan<J> {
 }
 
 impl<J: MultiStep> MultiStep for LockAwareScan<J> {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read)
             && let Some(call) = self.in_flight.get(&step)
         {

@@ -10,7 +10,7 @@
 //! | split | `multi_slot` |
 //! | wait | `waiting/` at the gateway; `crate::blocking` in one group |
 //!
-//! The two files named `legacy_flush` serve only clusters of version 4.
+//! `legacy_flush` and `commit/size_probes` serve only clusters of version 4.
 
 mod admission;
 mod atomic;

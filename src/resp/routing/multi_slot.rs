@@ -6,7 +6,7 @@ use super::commit::Coordination;
 use super::state::MultiStep;
 use crate::connection::{Connection, ReplyShape};
 use crate::plan::{CallKind, ExecReply, Plan, Route, SplitCommand, Step, Steps, Work};
-use crate::protocol::{CROSS_SLOT, CallResult, ErrorClass, Failure, Rope};
+use crate::protocol::{CROSS_SLOT, CallResult, ErrorClass, Failure, Rope, StepResult};
 
 #[derive(Debug)]
 pub(super) struct MultiSlotJob {
@@ -54,12 +54,7 @@ impl MultiSlotJob {
 }
 
 impl MultiStep for MultiSlotJob {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if let Some(split) = &mut self.command {
             self.outcome = split.handle_outcome(step, outcome, steps);
             if self.outcome.is_none() {

@@ -135,13 +135,8 @@ impl Router {
 
     /// When the next delayed step is due, or the next timeout of the sequencer or the merger.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.delayed_steps
-            .keys()
-            .take(1)
-            .copied()
-            .chain(self.sequencer.deadline())
-            .chain(self.merger.deadline())
-            .min()
+        let next_step = self.delayed_steps.keys().next().copied();
+        [next_step, self.sequencer.deadline(), self.merger.deadline()].into_iter().flatten().min()
     }
 
     pub(crate) fn send_delayed(&mut self, cx: &mut Context) {
@@ -169,10 +164,8 @@ impl Router {
             if request.merge_info.is_some() {
                 self.merger.add(cx, number, request, pending);
             } else if request.delay > Micros(0) {
-                self.delayed_steps
-                    .entry(cx.now + request.delay)
-                    .or_default()
-                    .push((number, request, pending));
+                let due = cx.now + request.delay;
+                self.delayed_steps.entry(due).or_default().push((number, request, pending));
             } else if let Err(error) = submit_request(cx, number, request, pending) {
                 let mut steps = cx.new_steps(in_flight.redis_mode, in_flight.database);
                 steps.in_flight = in_flight.pending_steps + requests.len();
@@ -211,10 +204,8 @@ fn submit_request(
         cx.attach_script_source(ticket, &source);
     }
     let access = if is_read { AccessMode::Read } else { AccessMode::Write }.on_slot(step.slot);
-    cx.put_in_flight(
-        ticket,
-        Pending { shape: ReplyShape::Step { job_id, step }, access, ..pending },
-    );
+    let shape = ReplyShape::Step { job_id, step };
+    cx.put_in_flight(ticket, Pending { shape, access, ..pending });
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use sunstar_base::{SLOT_COUNT, Slot};
 use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Request, Step, Steps};
-use crate::protocol::{CallResult, Failure};
+use crate::protocol::{CallResult, StepResult};
 
 /// The [`Step::tag`] of a read that must not be repeated ahead for other slots. All other reads must use the same call.
 pub(crate) const NO_PREFETCH_TAG: u32 = u32::MAX;
@@ -81,12 +81,7 @@ impl<J> ReadAhead<J> {
 }
 
 impl<J: MultiStep> MultiStep for ReadAhead<J> {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if let Some(kept) =
             self.prefetched.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH_TAG)
         {

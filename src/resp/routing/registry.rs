@@ -8,7 +8,7 @@ use super::state::{MultiStep, Router};
 use crate::connection::{Connection, ReplyShape};
 use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, Step, Steps};
-use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, Verdict};
+use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, StepResult, Verdict};
 
 pub(crate) const READ_COMMAND: &[u8] = b"REGISTRY_RO";
 pub(crate) const WRITE_COMMAND: &[u8] = b"REGISTRY";
@@ -40,11 +40,8 @@ impl Router {
         words: &[&[u8]],
     ) -> Result<Option<Vec<u8>>, EarlyExit> {
         if let Some(outcome) = state.prefetch.take().and_then(|prefetch| prefetch.outcome) {
-            return Ok(if let Some(Reply::Bulk(bytes)) = Reply::read(&outcome?) {
-                Some(bytes)
-            } else {
-                None
-            });
+            let Some(Reply::Bulk(bytes)) = Reply::read(&outcome?) else { return Ok(None) };
+            return Ok(Some(bytes));
         }
         if state.accepts_access(AccessMode::Exclusive) {
             self.call_registry(cx, state, words, false);
@@ -61,17 +58,14 @@ impl Router {
     ) -> Verdict {
         let job = RegistryCall { answers_client, outcome: None };
         self.begin_multi_step(cx, state, AccessMode::Exclusive, job, |steps| {
-            steps.send(
-                Step { slot: Slot::default(), tag: 0 },
-                call_of(words),
-                words[0] == READ_COMMAND,
-            );
+            let step = Step { slot: Slot::default(), tag: 0 };
+            steps.send(step, call_of(words), words[0] == READ_COMMAND);
         })
     }
 }
 
 impl MultiStep for RegistryCall {
-    fn take(&mut self, _: Step, outcome: CallResult, _: &mut Steps<'_>) -> Result<(), Failure> {
+    fn take(&mut self, _: Step, outcome: CallResult, _: &mut Steps<'_>) -> StepResult {
         let is_too_old = outcome.as_ref().is_err_and(Failure::is_unknown_call);
         self.outcome = Some(if is_too_old { Err(Refusal::NoRegistry.into()) } else { outcome });
         Ok(())

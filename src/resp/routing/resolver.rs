@@ -12,7 +12,7 @@ use super::state::{MultiStep, Router, UnfinishedTxn};
 use crate::context::Context;
 use crate::node::RedisMode;
 use crate::plan::{Step, Steps};
-use crate::protocol::{CallResult, Failure};
+use crate::protocol::{CallResult, StepResult};
 
 /// How long after a transaction's lease a follower resolves it, in case the leader's node has not.
 const FOLLOWER_RESOLVE_DELAY: Micros = Micros::from_secs(1);
@@ -45,11 +45,8 @@ impl Router {
             {
                 entry.last_tried = Some(cx.now);
                 let mut steps = cx.new_steps(RedisMode::Plain, 0);
-                let job = AbandonedTxnJob(CommitDriver::from_abandoned(
-                    self.coordination.clone(),
-                    left,
-                    &mut steps,
-                ));
+                let shared = self.coordination.clone();
+                let job = AbandonedTxnJob(CommitDriver::from_abandoned(shared, left, &mut steps));
                 let requests = steps.requests;
                 self.send_unawaited(cx, job, requests);
             }
@@ -64,12 +61,7 @@ impl Router {
 }
 
 impl MultiStep for AbandonedTxnJob {
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         self.0.handle_outcome(step.slot, outcome, steps);
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
 use crate::node::RedisMode;
 use crate::plan::{CrossGroupPolicy, ExecReply, OrderScope, Request, RoutingPolicy, Step, Steps};
-use crate::protocol::{CallResult, Failure};
+use crate::protocol::{CallResult, Failure, StepResult};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
 #[derive(Debug)]
@@ -85,12 +85,7 @@ impl Router {
 pub(crate) trait MultiStep: fmt::Debug {
     /// Handles the outcome of a step, and adds any further calls to `steps`. An error becomes the command's reply once
     /// its other steps have ended, and `finish` is then not called.
-    fn take(
-        &mut self,
-        step: Step,
-        outcome: CallResult,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Failure>;
+    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult;
 
     /// Stores any lasting results in the connection, and returns the reply. `None`: the command is executed again, and
     /// replies then.

@@ -57,10 +57,8 @@ impl StatsReport {
         self.client_bytes += other.client_bytes;
         self.max_buffers.0 = self.max_buffers.0.max(other.max_buffers.0);
         self.max_buffers.1 = self.max_buffers.1.max(other.max_buffers.1);
-        self.watch_counts = (
-            self.watch_counts.0 + other.watch_counts.0,
-            self.watch_counts.1 + other.watch_counts.1,
-        );
+        self.watch_counts.0 += other.watch_counts.0;
+        self.watch_counts.1 += other.watch_counts.1;
         self.tracking.clients += other.tracking.clients;
         self.tracking.keys += other.tracking.keys;
         self.tracking.readers += other.tracking.readers;

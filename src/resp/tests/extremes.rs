@@ -1,9 +1,9 @@
 //! Tests that extreme arguments and huge counters neither crash the node nor exhaust its memory.
 
 use sunstar_commands::Command;
-use sunstar_wire::resp::{Protocol, Writer};
 
 use super::*;
+use crate::protocol::encode_request;
 
 const EXTREME_ARGUMENTS: [&[u8]; 10] = [
     b"",
@@ -29,12 +29,7 @@ fn every_command_survives_extreme_arguments() {
             let count = command.arity.unsigned_abs() as usize
                 + random.usize(..3) * usize::from(command.arity < 0);
             words.resize_with(count, || EXTREME_ARGUMENTS[random.usize(..EXTREME_ARGUMENTS.len())]);
-            let mut request = Vec::new();
-            let mut writer = Writer::new(&mut request, Protocol::Resp2);
-            writer.array(words.len());
-            for word in words {
-                writer.bulk(word);
-            }
+            let request = encode_request(words);
             // Only the gateway is under test, so disconnect it from the cluster.
             env.is_partitioned = true;
             let client = env.connect(number);

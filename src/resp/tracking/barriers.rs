@@ -1,7 +1,7 @@
 //! Lets a caching client read its own writes.
 //!
 //! A write's outcome comes from its leader. Its invalidations come from this node's replica, which may apply it later, and
-//! on another core. So after a burst with writes the connection waits at a barrier:
+//! on another core. So after a batch with writes the connection waits at a barrier:
 //!
 //! 1. Its transactions finish in all their groups.
 //! 2. This node's replica of each written group answers a linearizable read, and so has applied the writes.

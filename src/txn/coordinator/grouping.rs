@@ -1,4 +1,4 @@
-//! Prepares a transaction once per group instead of once per slot, at one representative slot each ([`Keepers`]).
+//! Prepares a transaction once per group instead of once per slot, at one delegate slot each ([`Keepers`]).
 //!
 //! This is optimistic. If a group rejects it, because a slot has moved or a step is too large, the transaction releases
 //! its locks and begins again slot by slot. So an attempt never has locks of both kinds.
@@ -63,14 +63,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         !has_grouped_locks
     }
 
-    /// Chooses each group's representative slot for this attempt, unless that was already done.
+    /// Chooses each group's delegate slot for this attempt, unless that was already done.
     pub(super) fn choose_delegates(&mut self, host: &impl Host<B>) {
         let primary = self.transaction.home;
         if let Some(GroupPrepare { slots, delegates: delegates @ None, .. }) =
             &mut self.group_prepare
         {
             let delegates = delegates.insert(Keepers::new(primary, host.group_of(primary)));
-            // For a trial run, add no slots yet: it may not use all declared keys, and a group's representative should
+            // For a trial run, add no slots yet: it may not use all declared keys, and a group's delegate should
             // be a used slot.
             for &slot in slots.iter().filter(|_| self.strategy != Method::Rehearsed) {
                 delegates.add(slot, host.group_of(slot));

@@ -125,7 +125,7 @@ pub struct Coordinator<B: Buffer, E> {
 struct GroupPrepare {
     /// The slots of the keys in the transaction's call.
     slots: Vec<Slot>,
-    /// The representative slot of each group, chosen once this attempt has its primary slot.
+    /// The delegate slot of each group, chosen once this attempt has its primary slot.
     delegates: Option<Keepers>,
     /// Whether whole scripts are sent to their groups as requests, which only per-group steps support.
     delegates_scripts: bool,
@@ -445,13 +445,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Proposes the host's current time as the timestamp. No slot is prepared yet, so any value is valid.
     fn propose_timestamp(&mut self, host: &impl Host<B>) {
         let StepParams { ticket, is_woken, is_multi_client, .. } = self.params;
-        self.params = StepParams {
-            ticket,
-            is_woken,
-            is_multi_client,
-            timestamp: host.date(),
-            ..StepParams::default()
-        };
+        let timestamp = host.date();
+        self.params =
+            StepParams { ticket, is_woken, is_multi_client, timestamp, ..StepParams::default() };
         self.timestamp_taken_at = host.now();
     }
 

@@ -52,10 +52,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.renew_lease(host.now());
         let head = match self.round_step {
             Step::Ask => {
-                let params = StepParams {
-                    allows_stale_read: self.trial_run.allows_stale_reads,
-                    ..self.params
-                };
+                let allows_stale_read = self.trial_run.allows_stale_reads;
+                let params = StepParams { allows_stale_read, ..self.params };
                 Step::Ask.on_terms(&self.transaction, &params)
             }
             step if self.delegates_scripts() => {

@@ -46,18 +46,15 @@ fn every_step_round_trips() {
     };
     let commit =
         |extent| Commit { header: HEADER, written: b"w", commit_calls: b"c", body: b"b", extent };
-    let range = SlotExtent::Range(SLOT);
+    let (range, malformed) = (SlotExtent::Range(SLOT), SlotExtent::Malformed);
+    let read_after = ReadAfter { awaited_locks: Some(b""), call: GET };
     let without_terms = StepHeader { params: None, ..HEADER };
     let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
         (Step::Local.head(), GET, StepCall::RunIfLocal(GET)),
         (Step::Peek.head(), GET, StepCall::Read(GET)),
         (Step::Stamp.head(), GET, StepCall::ReadVersion(GET)),
         (Step::Age.head(), GET, StepCall::ReadAge(GET)),
-        (
-            Step::Past.head(),
-            &[b"", b"GET", b"k"],
-            ReadAfter { awaited_locks: Some(b""), call: GET },
-        ),
+        (Step::Past.head(), &[b"", b"GET", b"k"], read_after),
         (Step::Within.of_claim(7), GET, StepCall::UnderLock { nonce: Some(7), call: GET }),
         (Step::Release.of_claim(7), &[], StepCall::UnlockPipeline(7)),
         (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
@@ -68,11 +65,7 @@ fn every_step_round_trips() {
         (step_prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", SlotExtent::Slot)),
         (step_prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
         (step_prefix(Step::Commit), &[b"w", b"c", b"b"], commit(SlotExtent::Slot)),
-        (
-            step_prefix(Step::Commit),
-            &[b"w", b"c", b"b", b"\xff\xff"],
-            commit(SlotExtent::Malformed),
-        ),
+        (step_prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(malformed)),
         (Step::Run.of(&TRANSACTION), &[], StepCall::Apply(TRANSACTION)),
         (Step::Drop.of(&TRANSACTION), &[], StepCall::Abort(TRANSACTION)),
         (Step::Resolve.of(&TRANSACTION), &[], StepCall::Resolve(TRANSACTION)),
@@ -86,25 +79,16 @@ fn every_step_round_trips() {
 
 #[test]
 fn every_lock_table_call_round_trips() {
+    let acquire = LockCall::Acquire { nonce: 7, ticket: 8, keys: b"k", repeated_keys: b"r" };
+    let watch = LockCall::Watch { id: b"id", start: 7, left_ms: 8, command: GET };
+    let once = LockCall::WatchOnce { id: b"id", remaining_ms: 8, token: b"t", sequence: b"1" };
     let cases: [(LockOp, CallArgs<'_>, LockCall<'_>); 7] = [
         (LockOp::Enqueue, &[ENCODED_SEVEN, b"keys"], LockCall::QueueCommands(7, b"keys")),
         (LockOp::QueueForLock, &[ENCODED_SEVEN, b"keys"], LockCall::QueueForLock(7, b"keys")),
         (LockOp::LeaveQueue, &[ENCODED_SEVEN], LockCall::LeaveQueue(7)),
-        (
-            LockOp::Lock,
-            &[ENCODED_SEVEN, ENCODED_EIGHT, b"k", b"r"],
-            LockCall::Acquire { nonce: 7, ticket: 8, keys: b"k", repeated_keys: b"r" },
-        ),
-        (
-            LockOp::Watch,
-            &[b"id", ENCODED_SEVEN, ENCODED_EIGHT, b"GET", b"k"],
-            LockCall::Watch { id: b"id", start: 7, left_ms: 8, command: GET },
-        ),
-        (
-            LockOp::Watch,
-            &[b"id", b"", ENCODED_EIGHT, b"ONCE", b"t", b"1"],
-            LockCall::WatchOnce { id: b"id", remaining_ms: 8, token: b"t", sequence: b"1" },
-        ),
+        (LockOp::Lock, &[ENCODED_SEVEN, ENCODED_EIGHT, b"k", b"r"], acquire),
+        (LockOp::Watch, &[b"id", ENCODED_SEVEN, ENCODED_EIGHT, b"GET", b"k"], watch),
+        (LockOp::Watch, &[b"id", b"", ENCODED_EIGHT, b"ONCE", b"t", b"1"], once),
         (LockOp::Unwatch, &[b"id"], LockCall::Unwatch(b"id")),
     ];
     for (verb, args, call) in cases {
@@ -154,11 +138,8 @@ fn a_malformed_call_is_no_ordinary_command() {
         assert_decodes(head, rest, Envelope::Step(StepCall::Malformed(Some(step))));
     }
     assert_decodes(Vec::new(), &[CROSS], Envelope::Step(StepCall::Malformed(None)));
-    assert_decodes(
-        Vec::new(),
-        &[LOCKS_COMMAND, b"STEAL"],
-        Envelope::Locks(LockCall::Malformed(None)),
-    );
+    let unknown = Envelope::Locks(LockCall::Malformed(None));
+    assert_decodes(Vec::new(), &[LOCKS_COMMAND, b"STEAL"], unknown);
     let malformed = Envelope::Locks(LockCall::Malformed(Some(LockOp::LeaveQueue)));
     assert_decodes(LockOp::LeaveQueue.encode(&[b"short"]), &[], malformed);
 

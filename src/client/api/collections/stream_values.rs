@@ -97,10 +97,8 @@ impl Decode for Entry {
     fn decode(reply: Reply) -> Option<Self> {
         let (id, strings): (_, Vec<Vec<u8>>) = Decode::decode(reply)?;
         let mut strings = strings.into_iter();
-        Some(Self {
-            id,
-            fields: std::iter::from_fn(|| strings.next().zip(strings.next())).collect(),
-        })
+        let fields = std::iter::from_fn(|| strings.next().zip(strings.next())).collect();
+        Some(Self { id, fields })
     }
 }
 

@@ -136,7 +136,7 @@ impl Exchange for Commit {
                 }
             }
             CommitPhase::SingleSlot => {
-                self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into))
+                self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into));
             }
             CommitPhase::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
                 phases.pending_probes.remove(&slot);
@@ -187,18 +187,13 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut ClientHost) -> 
             outbox.next_round.calls.push(Call { slot, bytes, read_only: true });
         }
     }
-    CommitPhase::TwoPhase(Box::new(TwoPhaseCommit {
-        coordinator,
-        pending_probes,
-        has_result: false,
-    }))
+    let commit = TwoPhaseCommit { coordinator, pending_probes, has_result: false };
+    CommitPhase::TwoPhase(Box::new(commit))
 }
 
 const fn is_outage(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::Rejected(Rejection::Unreachable | Rejection::NoLeader | Rejection::TimedOut)
-    )
+    use Rejection::{NoLeader, TimedOut, Unreachable};
+    matches!(error, ClientError::Rejected(Unreachable | NoLeader | TimedOut))
 }
 
 fn start_validation(attempt: Attempt, outbox: &mut ClientHost) -> CommitPhase {

@@ -46,17 +46,13 @@ fn read_and_commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]
 fn unwatch_is_sent_only_if_exec_definitely_did_not_run() {
     let release = ("UNWATCH", Ok("+OK\r\n"));
     assert_eq!(read_and_commit("a", false, &[release]), Ok(Vec::new()));
-    assert_eq!(
-        read_and_commit("a", true, &[("EXEC", Ok("_\r\n"))]),
-        Err(TransactionError::Contended)
-    );
+    let aborted = [("EXEC", Ok("_\r\n"))];
+    assert_eq!(read_and_commit("a", true, &aborted), Err(TransactionError::Contended));
     for (key, name) in [("a", "EXEC"), ("b", "CROSS")] {
         let rejected = [(name, Err(MEMORY_FULL)), release];
         assert_eq!(read_and_commit(key, true, &rejected), Err(MEMORY_FULL.into()));
-        assert_eq!(
-            read_and_commit(key, true, &[(name, Err(UNKNOWN_OUTCOME))]),
-            Err(UNKNOWN_OUTCOME.into())
-        );
+        let unanswered = [(name, Err(UNKNOWN_OUTCOME))];
+        assert_eq!(read_and_commit(key, true, &unanswered), Err(UNKNOWN_OUTCOME.into()));
     }
     let old = [("CROSS", Ok("-ERR unknown command 'CROSS'\r\n")), release];
     assert_eq!(read_and_commit("b", true, &old), Err(TransactionError::ClusterTooOld));

@@ -78,9 +78,6 @@ fn is_in_grace_period(command: &WireFields<'_>, caller: &Caller, shared: &Shared
         let seconds = str::from_utf8(timeout).ok()?.split('.').next()?.parse::<u32>().ok()?;
         Some(Micros::from_secs(seconds.into()))
     };
-    shared
-        .blocked_calls
-        .grace_period
-        .or_else(own_timeout)
-        .is_some_and(|span| shared.now < caller.deadline + span)
+    let grace_period = shared.blocked_calls.grace_period.or_else(own_timeout);
+    grace_period.is_some_and(|span| shared.now < caller.deadline + span)
 }

@@ -97,12 +97,9 @@ impl NoEffectProof {
     ) {
         match self.redirect_to {
             Some(target) => {
-                shared.redirected_commands.push(Misrouted {
-                    command,
-                    source,
-                    target,
-                    blocking_lock: value.to_vec(),
-                });
+                let blocking_lock = value.to_vec();
+                let misrouted = Misrouted { command, source, target, blocking_lock };
+                shared.redirected_commands.push(misrouted);
             }
             None => shared.unrouted_commands.push(command),
         }

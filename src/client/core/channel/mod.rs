@@ -165,13 +165,11 @@ impl Channel {
         let read = commands[0].is_read();
         let atomic = commands.len() > 1;
         let queue = if read { &mut self.staged_reads } else { &mut self.staged_writes };
+        let split_bytes = self.lanes.split_frame_bytes;
         let begins = queue.back().is_none_or(|staged| {
             atomic
                 || staged.is_full_for(commands[0].size(), &shared.options)
-                || self
-                    .lanes
-                    .split_frame_bytes
-                    .is_some_and(|it| !read && staged.builder.data_len() >= it)
+                || split_bytes.is_some_and(|it| !read && staged.builder.data_len() >= it)
                 || staged.deadline.0.abs_diff(caller.deadline.0) > DEADLINE_SPREAD_MAX.0
         });
         if begins {

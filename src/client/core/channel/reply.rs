@@ -172,12 +172,8 @@ impl Channel {
         let (source, reason) = (self.own_index, status_to_rejection(refusal.head.outcome));
         for command in shared.unrouted_commands.split_off(first) {
             if let Some(target) = refusal.redirect_for(command.slot()) {
-                shared.redirected_commands.push(Misrouted {
-                    command,
-                    source,
-                    target,
-                    blocking_lock: Vec::new(),
-                });
+                let misrouted = Misrouted { command, source, target, blocking_lock: Vec::new() };
+                shared.redirected_commands.push(misrouted);
                 continue;
             }
             for caller in command.callers() {
@@ -248,10 +244,7 @@ impl Channel {
             if is_put_off && row.number == sources::MISSING {
                 sent_sources = Some(BTreeSet::new());
             }
-            if sent_sources
-                .as_mut()
-                .is_none_or(|sent_sources| shared.scripts.restore(&mut command, sent_sources))
-            {
+            if sent_sources.as_mut().is_none_or(|sent| shared.scripts.restore(&mut command, sent)) {
                 no_effect.resubmit(command, self.own_index, value, shared);
             } else {
                 shared.completions.reject(command.caller.ticket, Rejection::Malformed);

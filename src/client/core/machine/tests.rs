@@ -466,10 +466,8 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
         match &world.outcomes[&ticket] {
             Saved::Applied { log_position, .. } => {
                 assert_eq!(found, 1, "{record} was acknowledged");
-                assert!(
-                    positions.insert(*log_position),
-                    "{record} shares its place {log_position}"
-                );
+                let is_unique = positions.insert(*log_position);
+                assert!(is_unique, "{record} shares its place {log_position}");
             }
             Saved::Rejected(reason) => assert_eq!(found, 0, "{record} was rejected: {reason}"),
             Saved::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),

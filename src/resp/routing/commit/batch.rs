@@ -123,6 +123,7 @@ impl Batch {
             }
             JoinPolicy::Closed => false,
         };
+        let primaries = self.primary_slot.zip(member.work.primary_slot);
         is_open
             && !(member.is_contested
                 && self.pool_state.as_ref().is_some_and(|it| it.common_groups != it.groups))
@@ -130,10 +131,7 @@ impl Batch {
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALL_BYTES_MAX
             && self.weight + member.weight() <= BATCH_WEIGHT_MAX
-            && self
-                .primary_slot
-                .zip(member.work.primary_slot)
-                .is_none_or(|(own, other)| own == other)
+            && primaries.is_none_or(|(own, other)| own == other)
     }
 
     pub(super) fn add(&mut self, member: BatchMember) {

@@ -88,12 +88,9 @@ impl Coordination {
     pub(crate) fn next_start_time(&self, now: Time, wall: WallTime) -> WallTime {
         let (date, last) = (self.cluster_time(now).unwrap_or(wall).0, self.last_start_time.get());
         // Start times within one event-loop turn are made distinct, unless the clock was set back.
-        self.last_start_time.set(if (date..date + self.timeout.0).contains(&last) {
-            last + 1
-        } else {
-            date
-        });
-        WallTime(self.last_start_time.get())
+        let start = if (date..date + self.timeout.0).contains(&last) { last + 1 } else { date };
+        self.last_start_time.set(start);
+        WallTime(start)
     }
 
     /// Chooses the most contested of `slots` as the primary, or the first if none has had a conflict. Ties go to the

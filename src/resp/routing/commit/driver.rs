@@ -86,14 +86,8 @@ impl CommitDriver {
             trial_run: &mut trial_run,
         };
         let coordinator = Coordinator::begin(call, (slots, primary_slot), start, &mut host);
-        Self {
-            coordination,
-            coordinator,
-            trial_run,
-            size_probes: None,
-            reply_bytes: 0,
-            preferred_groups,
-        }
+        let size_probes = None;
+        Self { coordination, coordinator, trial_run, size_probes, reply_bytes: 0, preferred_groups }
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
@@ -102,12 +96,8 @@ impl CommitDriver {
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut host = CoordinatorEnv {
-            shared: &coordination,
-            preferred_groups: &[],
-            steps,
-            trial_run: &mut None,
-        };
+        let (shared, trial_run) = (&coordination, &mut None);
+        let mut host = CoordinatorEnv { shared, preferred_groups: &[], steps, trial_run };
         let coordinator = Coordinator::take_over(left, &mut host);
         let (trial_run, size_probes, preferred_groups) = Default::default();
         Self { coordination, coordinator, trial_run, size_probes, reply_bytes: 0, preferred_groups }

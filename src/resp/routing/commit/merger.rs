@@ -162,11 +162,8 @@ impl CommitMerger {
                     || it.resources.iter().any(|resource| stuck.contains(resource));
                 cx.now.since(it.queued_at).0 >= cx.settings.command_timeout.0 / 2 && is_behind
             };
-            timed_out.extend(
-                self.unbatched_work
-                    .extract_if(.., has_timed_out)
-                    .map(|it| (it, Err(Refusal::QueueTimeout.into()))),
-            );
+            let expired = self.unbatched_work.extract_if(.., has_timed_out);
+            timed_out.extend(expired.map(|it| (it, Err(Refusal::QueueTimeout.into()))));
         }
         let mut outcomes = batch.split_outcome(outcome);
         outcomes.rotate_left(usize::from(is_planted(PlantedBug::MergedRepliesSwapped)));
@@ -187,12 +184,8 @@ impl CommitMerger {
         }
         let ordered = members.extract_if(.., |(it, _)| counts[&it.pending.connection] > 1);
         let sizes = (0_usize..).map(|at| 1 << at.max(1).ilog2());
-        let ordered = ordered.zip(sizes).map(|((it, _), members_max)| BatchMember {
-            members_max,
-            groups: None,
-            ..it
-        });
-        self.unbatched_work.splice(..0, ordered);
+        let limit = |((it, _), members_max)| BatchMember { members_max, groups: None, ..it };
+        self.unbatched_work.splice(..0, ordered.zip(sizes).map(limit));
     }
 
     /// Batches the waiting work that can start, and returns the new batches. Later work cannot overtake work that still

@@ -75,10 +75,8 @@ impl CommitPool {
         for group in groups {
             let Some(shared) = self.unstarted.get(group).cloned() else { continue };
             let mut batch = shared.borrow_mut();
-            let is_alike = batch
-                .pool_state
-                .as_ref()
-                .is_some_and(|it| it.common_groups == groups && it.groups == groups);
+            let pool = batch.pool_state.as_ref();
+            let is_alike = pool.is_some_and(|it| it.common_groups == groups && it.groups == groups);
             if !is_alike && (member.is_contested || batch.is_contested()) {
                 continue;
             }
@@ -152,10 +150,8 @@ impl CommitPool {
 
     /// When the oldest batch becomes late.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let start = self
-            .batches
-            .iter()
-            .find_map(|batch| Some(batch.borrow().pool_state.as_ref()?.started_at))?;
+        let started_at = |batch: &SharedBatch| Some(batch.borrow().pool_state.as_ref()?.started_at);
+        let start = self.batches.iter().find_map(started_at)?;
         Some(start + Micros(OVERDUE_BASE_TIME.0 + OVERDUE_FACTOR * self.mean_duration.0))
     }
 

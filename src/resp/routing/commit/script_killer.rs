@@ -54,11 +54,8 @@ impl ScriptKiller {
 
     /// Kills a script's trial run before it resumes, if a kill request applies to it. Returns whether it was killed.
     pub(super) fn maybe_kill(&self, trial: &mut TrialRun, now: Time) -> bool {
-        let Some((at, threshold)) =
-            self.kill_request.get().filter(|it| now.since(it.0) < KILL_REQUEST_TTL)
-        else {
-            return false;
-        };
+        let request = self.kill_request.get().filter(|it| now.since(it.0) < KILL_REQUEST_TTL);
+        let Some((at, threshold)) = request else { return false };
         // A script that started after the kill request is not killed.
         let is_due = trial.script_time().is_some_and(|time| time >= threshold.max(now.since(at)));
         if is_due {

@@ -29,11 +29,8 @@ impl ClosedLoopClients {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.deadlines
-            .values()
-            .copied()
-            .min()
-            .filter(|_| !is_planted(PlantedBug::RegularAwaitedForEver))
+        let earliest = self.deadlines.values().copied().min();
+        earliest.filter(|_| !is_planted(PlantedBug::RegularAwaitedForEver))
     }
 
     /// Records that a connection's commands were sent under a lock, and should be answered by `until`.

@@ -177,13 +177,8 @@ impl Sequencer {
         }
         let frees = self.locks.values().filter_map(PipelineLock::blocks_next_until);
         let frees = frees.filter(|&at| at > cx.now && !self.lock_waiters.is_empty());
-        self.deadline = self
-            .locks
-            .values()
-            .filter_map(PipelineLock::deadline)
-            .chain(frees)
-            .chain(self.closed_loop_clients.deadline())
-            .min();
+        let timeouts = self.locks.values().filter_map(PipelineLock::deadline);
+        self.deadline = timeouts.chain(frees).chain(self.closed_loop_clients.deadline()).min();
         self.has_work = false;
         std::mem::take(&mut self.replies)
     }

@@ -9,7 +9,7 @@ use crate::blocking::{new_wait, submit_blocking};
 use crate::connection::{Connection, CrossGroupWait, PopReply, TIMEOUT_REPLY, WaitPhase};
 use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, Step, Steps, Traits, Work};
-use crate::protocol::{CallResult, ErrorClass, Failure, Verdict};
+use crate::protocol::{CallResult, ErrorClass, Failure, StepResult, Verdict};
 use crate::routing::state::{MultiStep, Router};
 
 /// A read of each key of a blocking command, to see whether any has an element.
@@ -30,21 +30,13 @@ impl Router {
     ) -> Verdict {
         let wait = current_wait(state);
         wait.phase = WaitPhase::CheckingKeys;
-        let (calls, has_waited) = (
-            command.key_checks(wait.last_stream_ids.as_deref().unwrap_or_default()),
-            wait.has_waited,
-        );
-        self.begin_multi_step(
-            cx,
-            state,
-            AccessMode::Exclusive,
-            KeyCheck { has_waited, ..KeyCheck::default() },
-            |steps| {
-                for ((key, call), tag) in command.keys.iter().zip(calls).zip(0..) {
-                    steps.send(Step { slot: Slot::of_key(key), tag }, call, true);
-                }
-            },
-        );
+        let calls = command.key_checks(wait.last_stream_ids.as_deref().unwrap_or_default());
+        let job = KeyCheck { has_waited: wait.has_waited, ..KeyCheck::default() };
+        self.begin_multi_step(cx, state, AccessMode::Exclusive, job, |steps| {
+            for ((key, call), tag) in command.keys.iter().zip(calls).zip(0..) {
+                steps.send(Step { slot: Slot::of_key(key), tag }, call, true);
+            }
+        });
         Verdict::Wait
     }
 
@@ -115,10 +107,8 @@ impl Router {
         if let Some([key, token, sequence]) = command.once_args {
             let sequence =
                 [sequence, if phase == WaitPhase::FinalAttempt { b"" } else { b"?" }].concat();
-            let inner = std::mem::replace(
-                &mut work.calls,
-                call_of([b"ONCE", key, token, &sequence]).into(),
-            );
+            let prefix = call_of([b"ONCE", key, token, &sequence]);
+            let inner = std::mem::replace(&mut work.calls, prefix.into());
             work.calls.append(&inner);
             work.slots.insert(0, Slot::of_key(key));
             work = Work {
@@ -177,7 +167,7 @@ pub(super) const fn keep_waiting(status: Verdict) -> Verdict {
 }
 
 impl MultiStep for KeyCheck {
-    fn take(&mut self, step: Step, outcome: CallResult, _: &mut Steps<'_>) -> Result<(), Failure> {
+    fn take(&mut self, step: Step, outcome: CallResult, _: &mut Steps<'_>) -> StepResult {
         match outcome {
             Ok(reply) if [b":0\r\n", TIMEOUT_REPLY].contains(&&reply[..]) => {}
             Err(error) if error.is_outage() => self.error = Some(error),

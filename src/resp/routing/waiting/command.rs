@@ -111,16 +111,10 @@ impl<'a> BlockingCommand<'a> {
     pub(super) fn last_entries_query(&self) -> Option<Work> {
         let (mut calls, mut work) =
             (Vec::new(), Work { traits: Traits::TRANSACTION, ..Work::default() });
-        for (key, _) in self
-            .keys
-            .iter()
-            .zip(self.stream_ids())
-            .filter(|it| self.command.id == Id::XREAD && it.1 == b"$")
-        {
-            push_argument(
-                &mut calls,
-                &self.scope.around(&call_of([b"XREVRANGE", *key, b"+", b"-", b"COUNT", b"1"])),
-            );
+        let streams = self.keys.iter().zip(self.stream_ids());
+        for (key, _) in streams.filter(|it| self.command.id == Id::XREAD && it.1 == b"$") {
+            let read_last = call_of([b"XREVRANGE", *key, b"+", b"-", b"COUNT", b"1"]);
+            push_argument(&mut calls, &self.scope.around(&read_last));
             work.slots.push(Slot::of_key(key));
             work.key_counts.push(1);
         }
@@ -172,11 +166,8 @@ impl<'a> BlockingCommand<'a> {
     /// Returns one read for each awaited key, which shows whether that key has an element.
     pub(super) fn key_checks(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
         if !self.reads_streams() {
-            return self
-                .source_keys()
-                .iter()
-                .map(|&key| self.scope.around(&call_of([b"EXISTS", key])))
-                .collect();
+            let keys = self.source_keys().iter();
+            return keys.map(|&key| self.scope.around(&call_of([b"EXISTS", key]))).collect();
         }
         let probe = |(&key, id): (&&[u8], &[u8])| {
             self.encode_call([&self.options()[..], &[b"COUNT", b"1", b"STREAMS", key, id]].concat())

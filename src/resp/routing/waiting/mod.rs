@@ -7,7 +7,7 @@
 //! a watcher in each group's lines ── a write reserves its key      the watchers have kept their places
 //! ```
 //!
-//! Only a try makes a reply: the client's own, or one that it joins as a guest. So the reply is atomic, and takes the
+//! Only a try produces a reply: the client's own, or another client's that it joins. So the reply is atomic, and takes the
 //! keys in the order named. Under `ONCE` the same commit remembers it. The command stays in its connection's input, and
 //! is re-executed after each event.
 

@@ -129,10 +129,9 @@ impl Router {
         }
         if current_wait(state).id_and_rank.is_none() {
             current_wait(state).may_share_pops = Self::may_share_pops(cx, state, command);
-            current_wait(state).id_and_rank = Some((
-                new_wait_id(cx, state),
-                self.coordination.next_start_time(cx.now, cx.wall_time()),
-            ));
+            let id = new_wait_id(cx, state);
+            let rank = self.coordination.next_start_time(cx.now, cx.wall_time());
+            current_wait(state).id_and_rank = Some((id, rank));
         }
         let (connection, is_tracked) =
             (state.id, state.tracking.is_some() && command.command.is_read());

@@ -223,15 +223,9 @@ fn add_watcher(
     let id = format!("{name}/{}{suffix}", wait.watchers_created);
     let command =
         command.watcher_call(&key_positions, wait.last_stream_ids.as_deref().unwrap_or_default());
-    wait.watchers.push(Watcher {
-        slot,
-        id,
-        key_positions,
-        command,
-        ticket: None,
-        outcome: None,
-        is_final_call: false,
-    });
+    let (ticket, outcome, is_final_call) = (None, None, false);
+    let watcher = Watcher { slot, id, key_positions, command, ticket, outcome, is_final_call };
+    wait.watchers.push(watcher);
 }
 
 /// Returns the index in the command's key list of the key that a watcher reports, if `answer` starts with `head`.

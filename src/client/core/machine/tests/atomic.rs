@@ -92,9 +92,9 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
             match outcomes[0] {
                 Saved::Applied { effect: Effect::Done, log_position: start, .. } => {
                     assert_eq!(found, 1, "seed {seed}: {first} was acknowledged");
-                    for (position, outcomes) in (start.position..).zip(outcomes) {
-                        let Saved::Applied { log_position, .. } = outcomes else {
-                            panic!("{outcomes:?}")
+                    for (position, saved) in (start.position..).zip(outcomes) {
+                        let Saved::Applied { log_position, .. } = saved else {
+                            panic!("{saved:?}")
                         };
                         assert_eq!(*log_position, Place { position, ..*start }, "seed {seed}");
                     }
@@ -102,11 +102,11 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
                 }
                 Saved::Unknown(_) => {
                     assert!(found <= 1, "seed {seed}: {first} happened {found} times");
-                    assert!(outcomes.iter().all(|outcomes| matches!(outcomes, Saved::Unknown(_))));
+                    assert!(outcomes.iter().all(|saved| matches!(saved, Saved::Unknown(_))));
                 }
                 _ => {
                     assert_eq!(found, 0, "seed {seed}: {first} failed");
-                    let rejected = |outcomes: &&&Saved| matches!(outcomes, Saved::Rejected(_));
+                    let rejected = |saved: &&&Saved| matches!(saved, Saved::Rejected(_));
                     assert_eq!(outcomes[1..].iter().filter(rejected).count(), 3, "{outcomes:?}");
                     failed += 1;
                 }

@@ -14,10 +14,8 @@ fn elect_successor(world: &mut World) {
 }
 
 fn assert_answered(world: &World) {
-    assert_eq!(
-        (world.applied_result(100).0, world.applied_result(101).0),
-        (Effect::Done, Effect::NotFound)
-    );
+    assert_eq!(world.applied_result(100).0, Effect::Done);
+    assert_eq!(world.applied_result(101).0, Effect::NotFound);
 }
 
 #[test]

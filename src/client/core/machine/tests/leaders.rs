@@ -147,10 +147,8 @@ fn reads_follow_a_new_leader_unless_it_cannot_be_reached() {
             }
             let started_at = world.now;
             world.execute(ticket, Command::Get { key: b"k" });
-            assert!(
-                world.now.since(started_at) < Micros::from_millis(200),
-                "read {ticket} has waited"
-            );
+            let elapsed = world.now.since(started_at);
+            assert!(elapsed < Micros::from_millis(200), "read {ticket} has waited");
             world.wait(Micros::from_millis(200));
         }
         assert_eq!(target_nodes(&world), [expected_node]);

@@ -79,10 +79,8 @@ fn only_commands_for_a_migrating_slot_wait() {
     assert!(world.now.since(started_at) < Micros::from_millis(20), "reads waited for the slot");
     world.run_while(|world| world.now.since(started_at) < Micros::from_secs(1));
     let frames_sent = world.cluster.write_frames - frames;
-    assert!(
-        (50..1_000).contains(&frames_sent),
-        "pauses of 1 to 5 ms: {frames_sent} frames in a second"
-    );
+    let is_paced = (50..1_000).contains(&frames_sent);
+    assert!(is_paced, "pauses of 1 to 5 ms: {frames_sent} frames in a second");
     world.cluster.arrive(slot);
     let arrived = world.now;
     world.run_until(50 + 50 + 50);
