@@ -339,12 +339,8 @@ impl Bootstrap {
                  Start the other nodes, or {join}"
             ));
         }
-        let why = match &self
-            .contacts
-            .iter()
-            .find(|it| it.is_initial_node && it.node == *founder)?
-            .answer
-        {
+        let contact = self.contacts.iter().find(|it| it.is_initial_node && it.node == *founder)?;
+        let why = match &contact.answer {
             Some(InquiryResult::Unusable(why)) => format!(" ({why})"),
             _ => String::new(),
         };

@@ -143,11 +143,11 @@ impl Incarnations {
     /// Returns all replacements, for announcing them to other nodes.
     pub fn replacements(&self) -> Vec<Replaced> {
         let replaced = self.known.iter().filter(|(_, known)| known.generation > 0);
-        let to_replacement = |(&node, &IncarnationRecord { incarnation, generation }): (
-            &NodeId,
-            &IncarnationRecord,
-        )| { Replaced { node, incarnation, generation } };
-        replaced.map(to_replacement).collect()
+        let replacements = replaced.map(|(&node, known)| {
+            let IncarnationRecord { incarnation, generation } = *known;
+            Replaced { node, incarnation, generation }
+        });
+        replacements.collect()
     }
 
     fn record_refusal(&mut self, now: Time, node: NodeId, incarnation: Incarnation) {
@@ -209,9 +209,7 @@ mod tests {
         assert!(incarnations.admit(Time(0), N2, a).is_err() && !incarnations.is_first(N2));
         assert_eq!(incarnations.replacement(10, N2, b), None);
         let reported = Replaced { node: N2, incarnation: b, generation: 9 };
-        assert_eq!(
-            (incarnations.check(&reported), incarnations.replacements()),
-            (None, vec![reported])
-        );
+        assert_eq!(incarnations.check(&reported), None);
+        assert_eq!(incarnations.replacements(), [reported]);
     }
 }

@@ -28,10 +28,8 @@ impl InitialLaneCounts {
             let entry = (lanes > 1).then_some((NodeId(0), count.as_str()));
             Founders::new(name, &nodes.iter().copied().chain(entry).collect::<Vec<_>>())
         };
-        Self {
-            requested,
-            founders: (1..=nodes.len().min(DEFAULT_REPLICAS)).map(founders_for).collect(),
-        }
+        let founders = (1..=nodes.len().min(DEFAULT_REPLICAS)).map(founders_for).collect();
+        Self { requested, founders }
     }
 
     /// Returns the hash of the founding settings for `lanes` lanes; `None` if groups have too few members for that.

@@ -182,11 +182,8 @@ pub(crate) mod tests {
         assert!(!registry.merge(&report(0xB, 2), disk));
         assert!(registry.merge(&report(0xD, 2), disk), "one wins");
         assert_eq!(registry.replace(1, N2, Incarnation(0xE), disk), Ok(true));
-        assert_eq!(
-            registry.incarnations.replacements(),
-            [report(0xE, 3)],
-            "despite an early clock"
-        );
+        let replacements = registry.incarnations.replacements();
+        assert_eq!(replacements, [report(0xE, 3)], "despite an early clock");
         assert!(!registry.merge(&report(0xE, 4), disk), "the same one, let in elsewhere too");
         assert_eq!(registry.incarnations.replacements(), [report(0xE, 4)]);
         // The first incarnation that a node sees may itself be a replacement.

@@ -11,8 +11,7 @@ use sunstar_wire::client as wire_client;
 use sunstar_wire::client::{FLAG_EXPECT_ABSENT, OperationKind};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{
-    AppendHead, Entries, HashMessage, MemoryMessage, PeerBatchBuilder, PeerBody, PeerMessage,
-    PeerRefusal, SharedEntry, UsersMessage,
+    AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerMessage, PeerRefusal, SharedEntry,
 };
 
 use crate::messages::chunk::{Chunk, ChunkAck};
@@ -153,30 +152,8 @@ pub(crate) enum IncomingMessage<'a> {
     SnapshotChunk(Chunk<'a>),
     SnapshotAck(ChunkAck),
     GroupLocation(GroupLocation),
-    /// An administrator's request for the group's leader.
-    AdminRequest {
-        request: u64,
-        body: &'a [u8],
-    },
-    AdminReply {
-        request: u64,
-        body: &'a [u8],
-    },
-    StateHash(HashMessage),
-    /// A message about reserving memory or evicting keys.
-    MemoryControl(MemoryMessage<'a>),
-    UserSync(UsersMessage<'a>),
-    PubSub(&'a [u8]),
-    Map {
-        epoch: u64,
-        body: &'a [u8],
-    },
-    /// A message about slots from the leader of another group.
-    SlotMigration {
-        body: &'a [u8],
-        sender: GroupId,
-        hops: u8,
-    },
+    /// A message that its handler takes in the wire format.
+    Verbatim(PeerBody<'a>),
 }
 
 /// Converts a peer's message; `None` if the message or one of its entries is of an unknown kind, or
@@ -200,20 +177,14 @@ pub(crate) fn from_wire(
             let location = GroupLocation { committed, configuration, term, leader };
             return Some(IncomingMessage::GroupLocation(location));
         }
-        PeerBody::AdminRequest { request, body } => {
-            return Some(IncomingMessage::AdminRequest { request, body });
-        }
-        PeerBody::AdminReply { request, body } => {
-            return Some(IncomingMessage::AdminReply { request, body });
-        }
-        PeerBody::State(message) => return Some(IncomingMessage::StateHash(message)),
-        PeerBody::Room(message) => return Some(IncomingMessage::MemoryControl(message)),
-        PeerBody::Users(message) => return Some(IncomingMessage::UserSync(message)),
-        PeerBody::PubSub(body) => return Some(IncomingMessage::PubSub(body)),
-        PeerBody::Map { epoch, body } => return Some(IncomingMessage::Map { epoch, body }),
-        PeerBody::Movement { body, sender, sent } => {
-            return Some(IncomingMessage::SlotMigration { body, sender, hops: sent });
-        }
+        body @ (PeerBody::AdminRequest { .. }
+        | PeerBody::AdminReply { .. }
+        | PeerBody::State(_)
+        | PeerBody::Room(_)
+        | PeerBody::Users(_)
+        | PeerBody::PubSub(_)
+        | PeerBody::Map { .. }
+        | PeerBody::Movement { .. }) => return Some(IncomingMessage::Verbatim(body)),
         PeerBody::Unknown { .. } => return None,
         PeerBody::Append { previous_index, previous_term, commit_index, entries } => {
             let entries = copy_entries(previous_index, entries)?;
@@ -281,23 +252,18 @@ fn copy_entries(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::En
 /// The state machine's command for a client's write; `None` if its kind is not known here.
 pub(crate) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<kv::Command<'a>> {
     let (key, value) = (operation.key, operation.value);
+    let expected = || (operation.flags & FLAG_EXPECT_ABSENT == 0).then_some(operation.expected);
     let command = match operation.kind {
         OperationKind::Put => kv::Operation::Put { key, value },
         OperationKind::Append => kv::Operation::Append { key, value },
         OperationKind::Delete => kv::Operation::Delete { key },
         OperationKind::CompareAndSet => {
-            let expected =
-                (operation.flags & FLAG_EXPECT_ABSENT == 0).then_some(operation.expected);
-            kv::Operation::CompareAndSet { key, expected, value }
+            kv::Operation::CompareAndSet { key, expected: expected(), value }
         }
         OperationKind::Increment => {
             kv::Operation::Increment { key, delta: i64::from_le_bytes(value.try_into().ok()?) }
         }
-        OperationKind::Compare => {
-            let expected =
-                (operation.flags & FLAG_EXPECT_ABSENT == 0).then_some(operation.expected);
-            kv::Operation::Compare { key, expected }
-        }
+        OperationKind::Compare => kv::Operation::Compare { key, expected: expected() },
         OperationKind::Call => kv::Operation::Call { slot: operation.slot()?, call: value },
         OperationKind::Get | OperationKind::Unknown(_) => return None,
     };

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use sunstar_base::{ClusterVersion, CoreId, GroupId, Micros, NodeId, Time, WallTime};
+use sunstar_base::{ClusterVersion, CoreId, GroupId, Incarnation, Micros, NodeId, Time, WallTime};
 use sunstar_kv::GarbageQueue;
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::peer::PeerBody;
@@ -109,6 +109,12 @@ impl Core {
 
     pub(crate) fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         self.directory.find(group).map(|known| known.leader)
+    }
+
+    /// Returns a node's incarnation (data directory ID) at the last contact, or this node's own.
+    pub(crate) fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
+        let reached = self.peers.identity(node).map(|identity| identity.0);
+        if node == self.config.node { Some(self.config.incarnation) } else { reached }
     }
 
     /// Whether `node` is this node, or a peer that is up.

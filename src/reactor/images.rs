@@ -77,7 +77,7 @@ impl CowImageLimiter {
         let skipped = self.skipped_groups.len();
         self.skipped_groups.retain(|group| replicas[replica_indices[group]].machine.is_suspended());
         let has_call_ended = self.skipped_groups.len() < skipped;
-        let seen = (core.persistence.totals().1, core.outbox.counters().commands);
+        let seen = (core.persistence.totals().1, core.outbox.executor.counters.commands);
         let budget = core.image_budget();
         if seen != self.last_write_totals || has_call_ended {
             self.remaining_pages = SNAPSHOT_PAGES;
@@ -188,12 +188,8 @@ fn shrink_to_budget(
     costs.iter().filter(|cost| excess > 0 && cost.bytes > 0).map(|cost| cost.group).collect()
 }
 
-fn drop_image(
-    host: &mut Host,
-    backups: &mut Backups,
-    now: Time,
-    &Cost { group, used_for: holder, bytes, .. }: &Cost,
-) {
+fn drop_image(host: &mut Host, backups: &mut Backups, now: Time, cost: &Cost) {
+    let Cost { group, used_for: holder, bytes, .. } = *cost;
     tracing::info!(%group, ?holder, bytes, "writes have made a copy of the state too large: it is taken again");
     match holder {
         ImageUse::Disk => {}

@@ -74,12 +74,12 @@ pub enum Input<'a> {
     /// A snapshot chunk was written. After the last chunk, the file is durable under its final name, and the group's
     /// older snapshots are removed.
     SnapshotWritten {
-        /// The snapshot, as given in `Disk`.
+        /// The snapshot, as given in `SnapshotWrite`.
         snapshot: u64,
     },
     /// A snapshot chunk could not be written because the disk is full. The partial file was removed.
     SnapshotFailed {
-        /// The snapshot, as given in `Disk`.
+        /// The snapshot, as given in `SnapshotWrite`.
         snapshot: u64,
     },
     /// The snapshot files of a group that left are gone (`Effects::snapshot_removals`).

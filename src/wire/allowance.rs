@@ -170,10 +170,7 @@ mod tests {
         assert_eq!(fields, (u64::MAX, OnFull::Reject, data));
         for (node, memory) in members {
             let decoded = read.node_memory(node).expect("it is a sponsor");
-            assert!(
-                decoded <= memory && decoded >= memory - memory / 256,
-                "{decoded} for {memory}"
-            );
+            assert!((memory - memory / 256..=memory).contains(&decoded), "{decoded} for {memory}");
         }
         assert_eq!(read.node_memory(NodeId(2)), None);
     }

@@ -122,8 +122,7 @@ fn read_ranges(
     check_count("runs of slots", runs.len(), usize::from(SLOT_COUNT))?;
     let mut free_from = 0;
     let run = |run: &schema::Run| {
-        let SlotRun { first, last, group } =
-            SlotRun { first: run.first(), last: run.last(), group: GroupId(run.group()) };
+        let (first, last, group) = (run.first(), run.last(), GroupId(run.group()));
         if free_from > first || first > last || last >= SLOT_COUNT {
             return Err(WireError::BadSlotRange { first, last });
         }

@@ -63,10 +63,8 @@ fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
         let cluster = founders.derived_id(4);
         let hello = PeerHello { cluster, node: NodeId(2), wanted_node: N1, ..PeerHello::default() };
         node.handle_hello(Time(0), hello);
-        assert_eq!(
-            node.wait_reason().is_some_and(|text| text.contains("--join")),
-            origin.is_none()
-        );
+        let suggests_join = node.wait_reason().is_some_and(|text| text.contains("--join"));
+        assert_eq!(suggests_join, origin.is_none());
         assert_eq!(decide(&mut node, |_| None), Ok(origin));
     }
 }
@@ -139,10 +137,9 @@ fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
         wiped.founding_config.groups = Some(6);
         for node in [NodeId(4), NodeId(5)] {
             let (cluster, address) = (cluster_of(node), Some(node.to_string()));
-            wiped.handle_hello(
-                Time(0),
-                PeerHello { cluster, node, wanted_node: N1, address, ..PeerHello::default() },
-            );
+            let hello =
+                PeerHello { cluster, node, wanted_node: N1, address, ..PeerHello::default() };
+            wiped.handle_hello(Time(0), hello);
         }
         let mut origin =
             decide(&mut wiped, |node| Some(member_reply(node, cluster_of(node), true)));

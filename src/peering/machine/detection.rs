@@ -63,11 +63,8 @@ impl<S: Copy + Ord> Peering<S> {
             PeerEvent::MonitoringNeeded(node) => self.resume_monitoring(now, node),
             // Close the node's inbound connections, so that it must present its incarnation again.
             PeerEvent::Replaced(node) => {
-                self.close_all(
-                    now,
-                    |role| role.inbound_node() == Some(node),
-                    || Ending::Superseded,
-                );
+                let is_from_node = |role: Role| role.inbound_node() == Some(node);
+                self.close_all(now, is_from_node, || Ending::Superseded);
             }
         }
     }

@@ -76,11 +76,8 @@ impl<S: Copy + Ord> Peering<S> {
         if *releases == self.settings.smp && self.detectors.remove(&node).is_some() {
             tracing::debug!(%node, "node dormant");
             // Close a connection that is still in its handshake too, as after `redial`. Its reply would find no detector.
-            self.close_all(
-                now,
-                |it| it.purpose() == Some(DialPurpose::Detector(node)),
-                || Ending::Idle,
-            );
+            let detector = DialPurpose::Detector(node);
+            self.close_all(now, |role| role.purpose() == Some(detector), || Ending::Idle);
             self.broadcast_event(now, PeerEvent::Dormant(node));
         }
     }

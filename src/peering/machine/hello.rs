@@ -122,11 +122,9 @@ impl<S: Copy + Ord> Peering<S> {
         };
         self.send(socket, |bytes| reply.encode(bytes));
         if let Some(refusal) = reply.refusal {
-            return Err(if is_inquiry {
-                Ending::InquiryAnswered
-            } else {
-                Ending::Refused(refusal)
-            });
+            let ending =
+                if is_inquiry { Ending::InquiryAnswered } else { Ending::Refused(refusal) };
+            return Err(ending);
         }
         if hello.purpose == PeerPurpose::FailureDetector {
             self.roles.insert(socket, Role::DetectorIn(hello.node));
@@ -163,9 +161,8 @@ impl<S: Copy + Ord> Peering<S> {
         self.local_node().check_peer(hello).map_err(|refusal| refusal.to_string())?;
         // Resume monitoring the node, because it may have restarted, possibly with another disk.
         self.mark_used(now, hello.node);
-        self.registry
-            .admit(now, hello.node, hello.incarnation, store)
-            .map_err(|error| error.to_string())
+        let admitted = self.registry.admit(now, hello.node, hello.incarnation, store);
+        admitted.map_err(|error| error.to_string())
     }
 
     /// Whether the connecting node was removed by a map that it lacks. No peer admits it, so the refusal must carry the

@@ -21,11 +21,10 @@ impl AdminRequests {
     pub(crate) fn handle_reply(&mut self, core: &mut Core, request: u64, body: &[u8]) {
         let Some((_, pending)) = self.in_flight.remove(&request) else { return };
         let LeaderRequest { ticket, group, kind, .. } = pending;
+        let caller = Caller::Local(ticket);
         match kind {
-            RequestKind::Group => {
-                self.answer_group(core, Caller::Local(ticket), group, parse_answer(body));
-            }
-            RequestKind::Placement => self.answer_local_placement(core, ticket, parse_answer(body)),
+            RequestKind::Group => self.answer_group(core, caller, group, parse_answer(body)),
+            RequestKind::Placement => self.answer_placement(core, caller, parse_answer(body)),
         }
     }
 
@@ -34,12 +33,11 @@ impl AdminRequests {
         let lost = self.in_flight.take_if(|_, (to, _)| *to == node);
         for (_, (_, LeaderRequest { ticket, group, kind, is_read_only })) in lost {
             let refusal = leader_unreachable(node, group);
+            let caller = Caller::Local(ticket);
             match kind {
                 _ if !is_read_only => self.unanswered.push(ticket),
-                RequestKind::Group => {
-                    self.answer_group(core, Caller::Local(ticket), group, Err(refusal))
-                }
-                RequestKind::Placement => self.answer_local_placement(core, ticket, Err(refusal)),
+                RequestKind::Group => self.answer_group(core, caller, group, Err(refusal)),
+                RequestKind::Placement => self.answer_placement(core, caller, Err(refusal)),
             }
         }
     }
@@ -88,8 +86,7 @@ impl AdminRequests {
                     // Look up the leader now, so that the next request can reach it.
                     core.query_location(group);
                 }
-                let answer = AdminOutcome::Group(answer);
-                self.answers.push(AdminAnswer { ticket, answer });
+                self.answers.push(AdminAnswer { ticket, answer: AdminOutcome::Group(answer) });
             }
             Caller::Node(node, request) => send_answer(core, node, group, request, &answer),
         }
@@ -102,18 +99,15 @@ impl AdminRequests {
         answer: PlacementAnswer,
     ) {
         match caller {
-            Caller::Local(ticket) => self.answer_local_placement(core, ticket, answer),
+            Caller::Local(ticket) => {
+                if answer.as_ref().is_err_and(|refusal| refusal.reason == GroupError::NoLeader) {
+                    // Look up the leader now, so that the next request can reach it.
+                    core.query_location(META);
+                }
+                self.answers.push(AdminAnswer { ticket, answer: AdminOutcome::Placement(answer) });
+            }
             Caller::Node(node, request) => send_answer(core, node, META, request, &answer),
         }
-    }
-
-    fn answer_local_placement(&mut self, core: &mut Core, ticket: u64, answer: PlacementAnswer) {
-        if answer.as_ref().is_err_and(|refused| refused.reason == GroupError::NoLeader) {
-            // Look up the leader now, so that the next request can reach it.
-            core.query_location(META);
-        }
-        let answer = AdminOutcome::Placement(answer);
-        self.answers.push(AdminAnswer { ticket, answer });
     }
 }
 

@@ -1,6 +1,6 @@
 //! Detecting and repairing a replica whose state differs from its group's.
 //!
-//! Owns the core's [`HashCheckSchedule`]. In `state::agreement`, `hashes` finds the divergent replica and `healing`
+//! Owns the core's [`HashCheckSchedule`]. In `state::agreement`, `hashes` finds the divergent replica and `repair_backoff`
 //! decides when to ask for another state; `quarantine` acts on both. Other modules check `Replica::is_quarantined` and
 //! `is_trusted_leader` before they use a state.
 

@@ -337,13 +337,11 @@ impl HashCheckSchedule {
 
     /// Once per election timeout, makes each pending replica compare state hashes or continue its repair.
     pub(crate) fn compare_states(&mut self, host: &mut Host, now: Time) {
-        if self.next_check_at.is_none_or(|due| due > now) {
+        if self.next_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        self.next_check_at = None;
         for i in std::mem::take(&mut self.pending) {
-            let replica = host.touch(i);
-            replica.divergence.is_scheduled = false;
+            host.touch(i).divergence.is_scheduled = false;
             if host.replicas[i].compare_hashes(&mut host.core, now) {
                 host.replicas[i].divergence.is_scheduled = true;
                 self.pending.push(i);

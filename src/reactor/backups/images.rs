@@ -101,19 +101,15 @@ impl BackupImages {
         let mut bytes_left = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
         let mut fetched = FetchReply { slots_done: 0, chunks: Vec::new() };
         // Slots on freed pages would wrongly appear empty.
-        if fetch
-            .slots
-            .iter()
-            .any(|&(slot, _)| BackupView::page_of_slot(slot) < self.freed_pages_end)
-        {
+        let mut pages = fetch.slots.iter().map(|&(slot, _)| BackupView::page_of_slot(slot));
+        if pages.any(|page| page < self.freed_pages_end) {
             return None;
         }
         for &(slot, stored) in &fetch.slots {
             self.sent_pages = self.sent_pages.max(BackupView::page_of_slot(slot));
             let mut round = if fetched.slots_done == 0 && fetch.next_chunk > 0 {
-                self.partial_slot
-                    .take_if(|it| (it.0, it.1.sequence()) == (slot, fetch.next_chunk))?
-                    .1
+                let wanted = (slot, fetch.next_chunk);
+                self.partial_slot.take_if(|it| (it.0, it.1.sequence()) == wanted)?.1
             } else if image.content_hash(slot) == stored {
                 fetched.slots_done += 1;
                 continue;

@@ -125,7 +125,9 @@ impl Backups {
                 session.images.resolve_pinned(keep_index, &mut host.core.garbage);
                 Ok(Vec::new())
             }
-            (BackupStep::Fetch(_), _) if host.core.outbox.is_full() => Err(OVERLOADED_REFUSAL),
+            (BackupStep::Fetch(_), _) if host.core.outbox.replies.is_full() => {
+                Err(OVERLOADED_REFUSAL)
+            }
             (BackupStep::Fetch(fetch), Some(session)) => {
                 session.images.fetch(&fetch).map(|fetched| fetched.encode()).ok_or(NO_IMAGE_REFUSAL)
             }

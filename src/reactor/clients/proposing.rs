@@ -34,9 +34,7 @@ impl Replica {
             self.append_size_limit(core, now, &mut proposal.payload);
             let payload = Bytes::from(std::mem::take(&mut proposal.payload));
             match self.raft.propose(now, wall, payload, &mut self.output) {
-                Ok((term, index)) => {
-                    self.requests.proposed.push(term, index, proposal.waiters);
-                }
+                Ok((term, index)) => self.requests.proposed.push(term, index, proposal.waiters),
                 Err(error) => self.refuse_all(core, &proposal.waiters, outcome_of(error)),
             }
         }

@@ -193,18 +193,14 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     // committed.
     let is_lagging = behind && !replica.is_leader() && !replica.awaits_leader();
     let replays = replica.catching_up.is_far_behind(&replica.raft) && !replica.is_leader();
-    let refusal = if is_lagging || replays || wrong || replica.is_memory_stalled() {
-        Some(Outcome::NotLeader)
-    } else if is_overloaded
+    if is_lagging || replays || wrong || replica.is_memory_stalled() {
+        return host.replicas[i].refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
+    }
+    if is_overloaded
         || replica.requests.reads.is_full(frame.bytes.len())
         || needs_newer_version(replica, frame)
     {
-        Some(Outcome::Overloaded)
-    } else {
-        None
-    };
-    if let Some(outcome) = refusal {
-        return host.replicas[i].refuse_all(&mut host.core, &[waiting], outcome);
+        return host.replicas[i].refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     }
     replica.requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {

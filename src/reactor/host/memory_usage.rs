@@ -46,8 +46,8 @@ impl Host {
     /// Returns the bytes of queued commands, reads and slot migration messages, plus those of unapplied entries.
     pub(crate) fn in_flight_bytes(&self) -> u64 {
         let held = &self.core.usage;
-        // Saturate, because `applied_bytes` still includes entries that a log reset has dropped.
-        let unapplied = held.entry_bytes.saturating_sub(self.core.retention.applied_bytes());
+        // Saturate, because `cached_entries` still includes entries that a log reset has dropped.
+        let unapplied = held.entry_bytes.saturating_sub(self.core.retention.cached_entries.bytes());
         held.command_bytes + held.read_bytes + unapplied + self.core.inbox_bytes as u64
     }
 

@@ -62,7 +62,7 @@ impl Host {
             self.merges.schedule_flush(i);
         }
         self.replicas.push(replica);
-        self.core.memory.add_replica();
+        self.core.memory.replica_count += 1;
         self.update_usage(i);
         i
     }
@@ -124,7 +124,7 @@ impl Host {
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         match self.index_of(group) {
             Some(i) => self.replicas[i].raft.leader(),
-            None => self.core.directory.find(group).map(|known| known.leader),
+            None => self.core.known_leader(group),
         }
     }
 

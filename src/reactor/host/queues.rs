@@ -18,9 +18,7 @@ impl Host {
     /// Queues a control entry at the replica at `i`, if it is the leader. The entry may be dropped, so the caller
     /// retries until it is applied.
     pub(crate) fn queue_control_entry(&mut self, i: usize, order: &Order<'_>) {
-        let mut frame = Vec::new();
-        order.encode(&mut frame);
-        self.queue_control_frame(i, &frame, false);
+        self.queue_control_frame(i, &order.to_frame(), false);
     }
 
     /// Queues an encoded control entry. If `uses_reserve`, it is logged even when the disk is full.
@@ -47,11 +45,9 @@ impl Host {
         if self.core.persistence.is_full() {
             return Err(refusal(GroupError::NoRoom, "the disk of the group's leader is full"));
         }
-        let mut payload = Vec::new();
-        order.encode(&mut payload);
         let wall = self.log_time(i, now);
         let replica = self.touch(i);
-        let payload = Bytes::copy_of(&payload);
+        let payload = Bytes::copy_of(&order.to_frame());
         replica.raft.propose(now, wall, payload, &mut replica.output).map_err(|error| {
             let message = format!("the group takes nothing now: {error}");
             refusal(GroupError::NoLeader, message)
@@ -85,7 +81,7 @@ impl Replica {
 
     /// Proposes the queued control commands. They never share an entry with client commands.
     pub(crate) fn propose_queued_control(&mut self, core: &Core, now: Time, wall: WallTime) {
-        // On a full disk only the control entries marked `promised` were queued, and they may use the log's reserve.
+        // On a full disk only control entries with `uses_reserve` were queued, and they may use the log's reserve.
         let waits = self.awaits_leader() || core.persistence.is_reserve_low();
         while let Some(proposal) = self.control_queue.pop() {
             let payload = Bytes::from(proposal.payload);

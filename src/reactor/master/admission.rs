@@ -62,13 +62,9 @@ impl MasterService {
             return Err(busy_refusal());
         }
         let request = ProposedRequest { caller, operation };
-        self.admission_queue.push_back(QueuedRequest {
-            request,
-            author,
-            is_forced,
-            arrived_at: now,
-            awaits_reports: false,
-        });
+        let queued =
+            QueuedRequest { request, author, is_forced, arrived_at: now, awaits_reports: false };
+        self.admission_queue.push_back(queued);
         self.admission_check_at.get_or_insert(now);
         Ok(())
     }
@@ -79,10 +75,8 @@ impl MasterService {
             return;
         }
         let Some(mut first) = self.admission_queue.pop_front() else { return };
-        let (caller, leader) = (
-            first.request.caller,
-            host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader()),
-        );
+        let caller = first.request.caller;
+        let leader = host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader());
         let deposed =
             || refusal(GroupError::NoLeader, "another node took over; nothing was done here");
         let result = leader.ok_or_else(deposed).and_then(|i| {
@@ -142,7 +136,7 @@ impl MasterService {
             Verdict::Admitted(command) => {
                 Ok(Admission::Admitted(Some(command).filter(|_| !is_query)))
             }
-            Verdict::Refused(violation) => Err(objection_to_refusal(&violation, view.version)),
+            Verdict::Refused(violation) => Err(violation_to_refusal(&violation, view.version)),
             Verdict::Deferred => {
                 waiting.awaits_reports = true;
                 Ok(Admission::Deferred)
@@ -157,12 +151,11 @@ impl MasterService {
         i: usize,
         operation: &PlacementOperation,
     ) -> Result<Option<Command>, GroupRefusal> {
-        let Core { config, peers, directory, .. } = &host.core;
         let (replica, progress) = (&host.replicas[i], &self.leader.progress);
         let master = replica.shard_master.master.as_deref();
         let lost_groups =
             master.map(|it| self.leader.lost_empty_groups(it.latest())).unwrap_or_default();
-        let checks = PlacementChecks { replica, config, peers, directory, progress, lost_groups };
+        let checks = PlacementChecks { replica, core: &host.core, progress, lost_groups };
         let command = checks.checked_command(operation)?;
         if command.is_some() && replica.is_fenced(&host.core) {
             return Err(refused_by_master(&Refusal::Recovering));
@@ -203,7 +196,7 @@ fn hypothetical_command(master: &Master, operation: &PlacementOperation) -> Opti
     Some(Command::SetMembers { group: *group, members, epoch: info.members_epoch })
 }
 
-fn objection_to_refusal(violation: &SafetyViolation, version: ClusterVersion) -> GroupRefusal {
+fn violation_to_refusal(violation: &SafetyViolation, version: ClusterVersion) -> GroupRefusal {
     let upgrade = "finish the upgrade, after which the cluster can choose other nodes; or ";
     let first = if version.rules().amends_placements() { "" } else { upgrade };
     let remedy = format!("{first}{}; --force overrules this check", violation.remedy());

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
 use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
 
-use crate::config::ReactorConfig;
+use crate::core::Core;
 use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::master::{GroupProgress, PlacementOperation, refused_by_master, to_command};
-use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::state::directory::GroupDirectory;
 
@@ -16,9 +15,7 @@ use crate::state::directory::GroupDirectory;
 pub(super) struct PlacementChecks<'a> {
     /// The replica that leads group 0.
     pub replica: &'a Replica,
-    pub config: &'a ReactorConfig,
-    pub peers: &'a Peers,
-    pub directory: &'a GroupDirectory,
+    pub core: &'a Core,
     /// Each group's progress, as its leader last reported it.
     pub progress: &'a BTreeMap<GroupId, GroupProgress>,
     /// The groups that have neither slots nor a majority.
@@ -33,8 +30,7 @@ impl PlacementChecks<'_> {
     ) -> Result<Option<Command>, GroupRefusal> {
         self.check_operation(operation)?;
         let master = self.replica.shard_master.master.as_ref().expect("checked above");
-        let mut command =
-            to_command(operation, &known_incarnations(master.latest(), self.config, self.peers))?;
+        let mut command = to_command(operation, &known_incarnations(master.latest(), self.core))?;
         if !self.replica.machine.rules().has_policy() {
             command = command.map(adapt_to_old_version).transpose()?;
         }
@@ -103,7 +99,7 @@ impl PlacementChecks<'_> {
     /// Checks that all nodes are up. The map does not record liveness, and would place replicas on nodes that are down.
     fn check_all_up(&self, master: &Master) -> Result<(), GroupRefusal> {
         let mut hosts = master.policy().eligible_nodes(master.latest()).into_iter();
-        let down = hosts.find(|&node| node != self.config.node && !self.peers.is_up(node));
+        let down = hosts.find(|&node| !self.core.is_reachable(node));
         let Some(node) = down else { return Ok(()) };
         let message = format!(
             "the number of replicas changes only while all nodes are up, and {node} is not"
@@ -126,11 +122,11 @@ impl PlacementChecks<'_> {
     /// also be known, since the group records it.
     fn check_new_group_quorum(&self, master: &Master) -> Result<(), GroupRefusal> {
         let hosts = master.policy().eligible_nodes(master.latest()).into_iter();
-        let others: Vec<NodeId> = hosts.filter(|node| *node != self.config.node).collect();
+        let others: Vec<NodeId> = hosts.filter(|node| *node != self.core.config.node).collect();
         let mut tolerated =
             usize::from(master.policy().replicas).min(others.len() + 1).saturating_sub(1) / 2;
-        for node in others.into_iter().filter(|node| !self.peers.is_up(*node)) {
-            if tolerated == 0 || self.peers.identity(node).is_none() {
+        for node in others.into_iter().filter(|node| !self.core.peers.is_up(*node)) {
+            if tolerated == 0 || self.core.peers.identity(node).is_none() {
                 return Err(refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
             }
             tolerated -= 1;
@@ -150,7 +146,7 @@ impl PlacementChecks<'_> {
                 return self.replica.raft.configuration().is_member(node);
             }
             !(skips_stranded && self.lost_groups.contains(&info.id.base()))
-                && may_be_member(self.directory, self.progress, info, node)
+                && may_be_member(&self.core.directory, self.progress, info, node)
         };
         match map.all_groups().find(blocks_removal) {
             Some(info) if map.draining.contains(&node) => {
@@ -243,14 +239,6 @@ fn adapt_to_old_version(command: Command) -> Result<Command, GroupRefusal> {
 
 /// Returns the known incarnations of a map's nodes, in node order. A new group records those of its founding members,
 /// so that a node with a replaced disk can vote in it.
-pub(super) fn known_incarnations(
-    map: &ShardMap,
-    config: &ReactorConfig,
-    peers: &Peers,
-) -> Vec<(NodeId, Incarnation)> {
-    let incarnation_of = |node| {
-        let reached = peers.identity(node).map(|identity| identity.0);
-        if node == config.node { Some(config.incarnation) } else { reached }
-    };
-    map.nodes.iter().filter_map(|node| Some((node.id, incarnation_of(node.id)?))).collect()
+pub(super) fn known_incarnations(map: &ShardMap, core: &Core) -> Vec<(NodeId, Incarnation)> {
+    map.nodes.iter().filter_map(|node| Some((node.id, core.incarnation_of(node.id)?))).collect()
 }

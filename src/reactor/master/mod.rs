@@ -63,13 +63,8 @@ pub(crate) struct MasterService {
 impl MasterService {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let MasterLeader { resend_at, reconcile_at, idle_check_at, supervisor, .. } = &self.leader;
-        let deadlines = [
-            *resend_at,
-            *reconcile_at,
-            *idle_check_at,
-            supervisor.replan_due_at(),
-            self.admission_check_at,
-        ];
+        let (replan_at, admit_at) = (supervisor.replan_due_at(), self.admission_check_at);
+        let deadlines = [*resend_at, *reconcile_at, *idle_check_at, replan_at, admit_at];
         let due = deadlines.into_iter().flatten().min();
         if self.pending_upgrades.is_empty() { due } else { Some(Time(0)) }
     }

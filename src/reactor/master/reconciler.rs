@@ -52,15 +52,9 @@ pub(super) struct ReconcileOutcome {
 impl Reconciler {
     pub(super) fn new(now: Time, round: u64) -> Self {
         let (stage, inventories, next_log_at) = (Stage::Probing, VecMap::new(), now + LOG_INTERVAL);
-        Self {
-            stage,
-            round: round.max(1),
-            begun_at: now,
-            next_query_at: now,
-            attempts: 0,
-            next_log_at,
-            inventories,
-        }
+        let round = round.max(1);
+        let (begun_at, next_query_at) = (now, now);
+        Self { stage, round, begun_at, next_query_at, attempts: 0, next_log_at, inventories }
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -96,12 +90,8 @@ impl Reconciler {
         };
         let mut slots = to_slot_runs(&reconciliation.owners);
         slots.retain(|run| run.group == group);
-        Some(SlotAssignment {
-            epoch: *epoch,
-            round: self.round,
-            halt_index: self.inventories.get(&group)?.halt_index,
-            slots,
-        })
+        let halt_index = self.inventories.get(&group)?.halt_index;
+        Some(SlotAssignment { epoch: *epoch, round: self.round, halt_index, slots })
     }
 }
 

@@ -35,12 +35,8 @@ impl MasterService {
         let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
-        let leader_request = |ticket| LeaderRequest {
-            ticket,
-            group: META,
-            kind: RequestKind::Placement,
-            is_read_only,
-        };
+        let kind = RequestKind::Placement;
+        let leader_request = |ticket| LeaderRequest { ticket, group: META, kind, is_read_only };
         self.sends_reports |=
             matches!((caller, &request), (Caller::Local(_), MasterRequest::State { .. }));
         let result = match (leader, caller, request) {
@@ -124,9 +120,7 @@ impl MasterService {
                 // A version upgrade may have been waiting only for this group's report.
                 host.touch(i);
             }
-            Message::Inventory(ref answer) => {
-                self.handle_inventory(host, movement, now, i, answer);
-            }
+            Message::Inventory(ref answer) => self.handle_inventory(host, movement, now, i, answer),
             // Group leaders may only submit `SetMembers` and `SetLeader`.
             Message::DoneByHand { command }
                 if let Ok(

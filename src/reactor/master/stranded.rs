@@ -61,7 +61,7 @@ impl MasterService {
             leader.idle_check_at = Some(now + REPLACE_RETRY_DELAY);
             return;
         }
-        let mut up = known_incarnations(master.latest(), &core.config, &core.peers);
+        let mut up = known_incarnations(master.latest(), core);
         up.retain(|it| core.is_reachable(it.0));
         let commands = master.successors(&groups, &up);
         if !commands.is_empty() {
@@ -101,11 +101,8 @@ impl MasterLeader {
                 suspects.insert(info.id, last_return.map_or(since, |at| at.max(since)));
             }
         }
-        let timeout = if down_nodes(core, map).next().is_some() {
-            STRANDED_TIMEOUT
-        } else {
-            STRANDED_TIMEOUT_ALL_UP
-        };
+        let is_any_down = down_nodes(core, map).next().is_some();
+        let timeout = if is_any_down { STRANDED_TIMEOUT } else { STRANDED_TIMEOUT_ALL_UP };
         let stranded = suspects.iter().filter(|it| *it.1 + timeout <= now);
         self.supervisor.quorumless_groups = stranded.map(|it| *it.0).collect();
         self.quorumless_since = suspects;

@@ -52,11 +52,7 @@ impl MasterService {
         let settled = &self.leader.converged_groups(master.latest());
         let view = build_supervisor_view(host, i, master, settled);
         let Some(mut command) = self.leader.supervisor.replan(now, wall, view) else { return };
-        command.set_founders(&known_incarnations(
-            master.latest(),
-            &host.core.config,
-            &host.core.peers,
-        ));
+        command.set_founders(&known_incarnations(master.latest(), &host.core));
         if try_propose_command(host, now, i, &command)
             && let Command::Take(Step { reason: why, .. }) = command.base()
         {

@@ -34,15 +34,13 @@ impl MasterLeader {
         let history = match operation {
             PlacementOperation::History { last } => {
                 let skipped = master.history().len().saturating_sub(*last);
-                let changes = master.history().skip(skipped);
-                changes
-                    .map(|change| EpochView {
-                        epoch: change.epoch,
-                        at_ms: change.at.0 / 1_000,
-                        what: change.reason.to_string(),
-                        by: change.author.clone(),
-                    })
-                    .collect()
+                let views = master.history().skip(skipped).map(|change| EpochView {
+                    epoch: change.epoch,
+                    at_ms: change.at.0 / 1_000,
+                    what: change.reason.to_string(),
+                    by: change.author.clone(),
+                });
+                views.collect()
             }
             _ => Vec::new(),
         };

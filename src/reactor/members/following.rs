@@ -161,10 +161,8 @@ impl MembersView<'_> {
         };
         // Cancel a pending change to other voters first: it may wait forever for a node that the map has dropped.
         let to_others = current.is_staged() && current.voters_next != voters;
-        MembershipStep::ChangeMembers {
-            voters: if to_others { current.voters.clone() } else { voters },
-            learners,
-        }
+        let voters = if to_others { current.voters.clone() } else { voters };
+        MembershipStep::ChangeMembers { voters, learners }
     }
 
     /// Returns the current voters without those that are down and not `wanted`, if they may block a future voter.
@@ -236,10 +234,9 @@ impl MembershipChecks {
     /// When a comparison is due: takes the next step for each group led here whose members differ
     /// from the map's.
     pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
-        if self.next_comparison_at.is_none_or(|at| at > now) {
+        if self.next_comparison_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        self.next_comparison_at = None;
         let map = host.core.map.clone();
         for i in 0..host.replicas.len() {
             let Some(info) = map.group(host.replicas[i].group) else { continue };

@@ -98,12 +98,10 @@ pub(crate) fn announce_all_locations(host: &mut Host, node: NodeId) {
     if host.core.peers.is_hub() {
         return announce_directory(&mut host.core, node);
     }
-    for i in 0..host.replicas.len() {
-        let replica = &host.replicas[i];
+    for replica in &host.replicas {
         let (group, location) = (replica.group, host.core.directory.find(replica.group));
         if replica.is_leader()
-            && let Some(location) =
-                location.filter(|location| location.term == replica.raft.term()).cloned()
+            && let Some(location) = location.filter(|it| it.term == replica.raft.term()).cloned()
         {
             announce_to_node(&mut host.core, node, group, &location);
         }

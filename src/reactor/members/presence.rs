@@ -116,10 +116,9 @@ impl MembershipChecks {
 
     /// Retires the removed replicas whose grace period is over.
     pub(crate) fn retire_departed(&mut self, host: &mut Host, now: Time) {
-        if self.retire_at.is_none_or(|at| at > now) {
+        if self.retire_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        self.retire_at = None;
         for i in 0..host.replicas.len() {
             let Presence::Leaving { last_contact_at } = host.replicas[i].membership.presence else {
                 continue;

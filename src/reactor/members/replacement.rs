@@ -113,13 +113,9 @@ fn check_majority_without(
 
 /// Records each new member's current incarnation in `target`, so that only that incarnation is admitted.
 pub(super) fn record_incarnations(host: &Host, i: usize, target: &mut Configuration) {
-    let (current, config) = (host.replicas[i].raft.configuration(), &host.core.config);
-    let incarnation_of = |node| {
-        if current.is_member(node) {
-            return current.incarnation_of(node);
-        }
-        let reached = host.core.peers.identity(node).map(|identity| identity.0);
-        if node == config.node { Some(config.incarnation) } else { reached }
+    let (current, core) = (host.replicas[i].raft.configuration(), &host.core);
+    let incarnation_of = |it| {
+        if current.is_member(it) { current.incarnation_of(it) } else { core.incarnation_of(it) }
     };
     let incarnations = target.members().filter_map(|node| Some((node, incarnation_of(node)?)));
     target.incarnations = incarnations.collect();

@@ -172,9 +172,6 @@ fn is_backlogged(host: &Host, replica: &Replica) -> bool {
 fn unreserved_size(payload: &[u8], core: &Core) -> u64 {
     let Some(size_limit) = GrowthLimitView::from_entry(payload) else { return 0 };
     let honours = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
-    if size_limit.node_memory(core.config.node).is_some_and(honours) {
-        0
-    } else {
-        size_limit.bytes_max
-    }
+    let is_reserved = size_limit.node_memory(core.config.node).is_some_and(honours);
+    if is_reserved { 0 } else { size_limit.bytes_max }
 }

@@ -84,17 +84,12 @@ impl Replica {
         let pressure = &core.memory.pressure;
         let Some(reserver) = self.memory.reserver.as_deref() else { return false };
         let is_gathered = matches!(core.map.layout, Layout::New | Layout::Gathered);
+        let may_move = || is_gathered || self.has_moves(core);
         pressure.eviction_config.is_some()
             && pressure.evicted_keys.1.is_none_or(|at| now >= at + MOVE_WAIT_COOLDOWN)
             && self.machine.rules().separates_working_memory()
             && self.has_spare_nodes(core)
-            && now
-                < slot_move_deadline(
-                    reserver,
-                    now,
-                    self.move_progress(core),
-                    is_gathered || self.has_moves(core),
-                )
+            && now < slot_move_deadline(reserver, now, self.move_progress(core), may_move())
     }
 
     /// Returns whether to defer a member's eviction request. Deferring starts a wait that times out unless slots move.

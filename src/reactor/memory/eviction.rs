@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! data above the limit ─┐
-//!                       ├─▶ a survey finds the coldest groups ─▶ their leaders sample ─▶ entry with victims
-//! a command lacks room ─┘   (`eviction_poll`)                                                every replica removes them
+//!                       ├─▶ a poll finds the coldest groups ───▶ their leaders sample ─▶ entry with victims
+//! a command lacks room ─┘   (`eviction_poll`)                                            every replica removes them
 //! ```
 //!
 //! Writes do not wait for eviction, unless they outrun it. So a node exceeds `maxmemory` by the writes of some milliseconds.
@@ -52,7 +52,7 @@ pub(crate) fn evict_if_needed(host: &mut Host, now: Time, is_paused: bool) {
 fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
     let core = &mut host.core;
     core.memory.pressure.eviction_check_at = None;
-    let evicted = core.outbox.counters().evicted;
+    let evicted = core.outbox.executor.counters.evicted;
     if evicted > core.memory.pressure.evicted_keys.0 {
         core.memory.pressure.evicted_keys = (evicted, Some(now));
     }
@@ -165,7 +165,7 @@ impl Core {
     }
 
     /// Whether eviction can free `shortfall` bytes for a command that `needs` bytes in total, without evicting keys in use.
-    fn can_evict_enough(&self, now: Time, [needs, shortfall]: [u64; 2]) -> bool {
+    fn can_evict_enough(&self, now: Time, needs: u64, shortfall: u64) -> bool {
         let (in_use, until) = self.memory.pressure.in_use_bytes;
         let freeable =
             self.node_evictable_bytes().saturating_sub(if now < until { in_use } else { 0 });
@@ -184,9 +184,10 @@ impl Core {
     pub(super) fn request_eviction(
         &mut self,
         now: Time,
-        [needs, missing]: [u64; 2],
+        needs: u64,
+        missing: u64,
     ) -> Option<ReservationStatus> {
-        if !self.can_evict_enough(now, [needs, missing]) {
+        if !self.can_evict_enough(now, needs, missing) {
             return None;
         }
         // With a nonzero `eviction_floor`, the data above it is already being evicted, so no request is needed.
@@ -248,17 +249,17 @@ impl Replica {
     }
 
     /// Encodes an entry's state size limit (allowance), including the data bound that `maxmemory` or eviction imposes.
-    pub(super) fn encode_size_limit(&self, core: &Core, now: Time, asking: &Reserver) -> Vec<u8> {
-        if self.defers_eviction(core, now) && self.defers_at_maxmemory(core, asking) {
+    pub(super) fn encode_size_limit(&self, core: &Core, now: Time, reserver: &Reserver) -> Vec<u8> {
+        if self.defers_eviction(core, now) && self.defers_at_maxmemory(core, reserver) {
             let bytes_max = (core.data_limit() + self.last_usage.data_bytes)
                 .saturating_sub(core.node_data_bytes());
-            let bound = DataLimit {
+            let bound = Some(DataLimit {
                 bytes_max,
                 counts_persistent: true,
                 counts_expiring: true,
                 is_hard: false,
-            };
-            return asking.encode_frame(asking.size_limit, asking.rejects_excess(), Some(bound));
+            });
+            return reserver.encode_frame(reserver.size_limit, reserver.rejects_excess(), bound);
         }
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
         let (kept, evictable) =
@@ -271,23 +272,23 @@ impl Replica {
                 bytes_max,
                 counts_persistent: evictable != Evictable::All,
                 counts_expiring: evictable == Evictable::None,
-                is_hard: !self.defers_at_maxmemory(core, asking),
+                is_hard: !self.defers_at_maxmemory(core, reserver),
             });
-            return asking.encode_frame(asking.size_limit, asking.rejects_excess(), bound);
+            return reserver.encode_frame(reserver.size_limit, reserver.rejects_excess(), bound);
         }
         // Cluster version 5 has one limit for data and working memory, and members do not report whether they evict. So
         // while the node exceeds its limit, data must not grow into working memory that is freed meanwhile.
         let limited = bytes_max
             .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data_bytes));
         if let Some(bytes_max) =
-            limited.filter(|&it| it <= asking.size_limit && evictable != Evictable::All)
+            limited.filter(|&it| it <= reserver.size_limit && evictable != Evictable::All)
         {
-            return asking.encode_frame(bytes_max, true, None);
+            return reserver.encode_frame(bytes_max, true, None);
         }
         let free = core.config.memory_max.saturating_sub(core.node_usage());
-        let needs = asking.oom_size.map(|(min_size, _)| min_size.saturating_sub(size));
+        let needs = reserver.oom_size.map(|(min_size, _)| min_size.saturating_sub(size));
         let evicts =
-            needs.is_some_and(|it| core.can_evict_enough(now, [it, it.saturating_sub(free)]));
-        asking.encode_frame(asking.size_limit, asking.rejects_excess() && !evicts, None)
+            needs.is_some_and(|it| core.can_evict_enough(now, it, it.saturating_sub(free)));
+        reserver.encode_frame(reserver.size_limit, reserver.rejects_excess() && !evicts, None)
     }
 }

@@ -166,10 +166,8 @@ impl Replica {
     fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> Report {
         let report = Report { sample: Vec::new(), ..self.eviction_report(core, now) };
         let each = report.evictable_bytes.div_ceil(SAMPLED_KEYS);
-        Report {
-            sample: (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect(),
-            ..report
-        }
+        let sample = (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect();
+        Report { sample, ..report }
     }
 
     /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
@@ -214,9 +212,8 @@ impl Replica {
         let message = if core.peers.versions.in_force.rules().surveys_leaders_for_eviction() {
             MemoryMessage::Evict { bytes, data, rank_min }
         } else {
-            MemoryMessage::Shrink {
-                bytes: self.last_usage.state.saturating_sub(self.last_usage.data_bytes) + data,
-            }
+            let overhead = self.last_usage.state.saturating_sub(self.last_usage.data_bytes);
+            MemoryMessage::Shrink { bytes: overhead + data }
         };
         self.send_memory_message(core, now, leader, message);
     }

@@ -8,7 +8,7 @@
 //! # The model
 //! ```text
 //!  --memory ──rounds──▶ a core's share ──requests──▶ a replica's reservation ──offers──▶ the entry's allowance
-//!            (`bank`)     (`share`)   (`reservations`)                       (`reserver`)   the least of all members
+//!          (`balancer`)   (`share`)   (`reservations`)                       (`reserver`) the least of all members
 //! ```
 //! The replica that proposes a group's commands asks every member to reserve a size for the state, ahead of use, and
 //! writes the smallest offer into each entry as its *allowance*. A command that needs more is undone and deferred. Its
@@ -30,7 +30,7 @@
 //! **Invariant:** the shares of a node's cores add up to `--memory` at most, and no reservation grows beyond its core's
 //! share. Nothing here is durable, and only the allowance is replicated. An idle group costs no message and no timer.
 //!
-//! The accounts are in `state::memory`, with the `bank` and the members' `offers`.
+//! The accounts are in `state::memory`, with the `balancer` and the members' `offers`.
 
 pub(crate) mod applying;
 mod deferral;

@@ -132,16 +132,14 @@ impl Replica {
         let ReservationTarget { required, desired } = target_sizes(&ask, limit, core);
         // Memory that was released for waiting groups must not be reserved again before those groups get it.
         let reservations = &self.memory.reservations;
-        let held = state.max(if core.is_memory_contended() {
-            reservations.largest_current()
-        } else {
-            reservations.bytes
-        });
-        let free =
-            if is_first || !core.is_memory_contended() { core.reservable_bytes() } else { 0 };
+        let is_contended = core.is_memory_contended();
+        let reserved =
+            if is_contended { reservations.largest_current() } else { reservations.bytes };
+        let held = state.max(reserved);
+        let free = if is_first || !is_contended { core.reservable_bytes() } else { 0 };
         let guaranteed = required.min(held + free).max(held);
         // Leave half of the free memory for other groups, or all of it while any group waits for memory.
-        let ahead = if core.is_memory_contended() { 0 } else { (held + free - guaranteed) / 2 };
+        let ahead = if is_contended { 0 } else { (held + free - guaranteed) / 2 };
         let bytes = desired.min(guaranteed + ahead);
         let reservation = &mut self.memory.reservations.by_node[at];
         reservation.bytes = reservation.bytes.max(bytes);
@@ -177,9 +175,8 @@ impl Replica {
         let is_new = std::mem::replace(&mut reservation.last_answer, verdict) != verdict;
         if reservation.is_pending() {
             demand.needed = demand.needed.saturating_add(required.saturating_sub(bytes));
-            demand.wanted_bytes = demand
-                .wanted_bytes
-                .saturating_add(2 * (desired - required.max(bytes).min(desired)));
+            let optional = desired - required.max(bytes).min(desired);
+            demand.wanted_bytes = demand.wanted_bytes.saturating_add(2 * optional);
         }
         let (node, memory) = (reservation.node, core.config.memory_max);
         self.memory.reservations.update_bytes();
@@ -228,7 +225,7 @@ impl Replica {
         // Only the first waiting group keeps its reservation. Otherwise each could hold a part, and none have enough.
         let memory = &core.memory;
         let is_first = memory.waiting_groups.first() == Some(&self.group)
-            && !memory.share.has_lower_priority();
+            && !memory.share.allotment.has_lower_priority;
         let idle = by_node.iter().filter(|it| it.bytes > state && !(is_first && it.is_pending()));
         for node in idle.map(|reservation| reservation.node).collect::<Vec<_>>() {
             self.send_memory_message(core, now, node, MemoryMessage::Reclaim);
@@ -242,7 +239,7 @@ fn evict_or_refuse(core: &mut Core, now: Time, ask: &Reserve, can_have: u64) -> 
     let [needs, missing] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
     // Do not reject a command that has no shortfall yet: its retry may run to completion, and then justify eviction.
     let may_evict = !ask.no_eviction || missing == 0;
-    may_evict.then(|| core.request_eviction(now, [needs, missing])).flatten().unwrap_or_else(|| {
+    may_evict.then(|| core.request_eviction(now, needs, missing)).flatten().unwrap_or_else(|| {
         core.record_memory_refusal(ask.needed.saturating_sub(ask.size));
         ReservationStatus::Exhausted
     })

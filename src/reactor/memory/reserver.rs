@@ -77,10 +77,8 @@ impl Replica {
     /// Appends the state size limit (allowance) to an entry's payload.
     #[inline]
     pub(crate) fn append_size_limit(&self, core: &Core, now: Time, payload: &mut AlignedBuf) {
-        let Some(reserver) = self.memory.reserver.as_deref().filter(|it| !it.frame.is_empty())
-        else {
-            return;
-        };
+        let reserver = self.memory.reserver.as_deref();
+        let Some(reserver) = reserver.filter(|it| !it.frame.is_empty()) else { return };
         if core.memory.pressure.limits_data() {
             payload.extend_from_slice(&self.encode_size_limit(core, now, reserver));
         } else {
@@ -155,13 +153,8 @@ impl Replica {
         let reserver = self.memory.reserver.get_or_insert_default();
         if reserver.term != term || reserver.config_index.is_some() != members_of.is_some() {
             let Reserver { import_bytes, oom_size, is_needed_size_known, .. } = **reserver;
-            **reserver = Reserver {
-                term,
-                oom_size,
-                is_needed_size_known,
-                import_bytes,
-                ..Reserver::default()
-            };
+            let fresh = Reserver::default();
+            **reserver = Reserver { term, oom_size, is_needed_size_known, import_bytes, ..fresh };
         } else if reserver.config_index == members_of && reserver.request.number > 0 {
             return false;
         }
@@ -251,9 +244,8 @@ impl Replica {
             (reserver.oom_size, reserver.holds_commands) = (None, false);
         }
         // A rejected command is not retried, so stop reserving memory for it.
-        reserver
-            .oom_size
-            .take_if(|(min_size, _)| reserver.refusal.is_some() && *min_size > reserver.size_limit);
+        let is_refused = reserver.refusal.is_some();
+        reserver.oom_size.take_if(|(min_size, _)| is_refused && *min_size > reserver.size_limit);
         reserver.headroom = 0;
         self.request_memory(core, now, RequestSize::default());
     }

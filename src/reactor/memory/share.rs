@@ -1,9 +1,9 @@
-//! A core's share of the node's memory, and its part in the rounds that redistribute memory among cores (`bank`).
+//! A core's share of the node's memory, and its part in the rounds that redistribute memory among cores (`balancer`).
 
 use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
-use crate::messages::memory::{CoreMemoryReport, CoreShare, MemoryBody, MemoryMessage, UsageBytes};
+use crate::messages::memory::{CoreMemoryReport, CoreShare, MemoryBody, UsageBytes};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::balancer::divide_memory;
 use crate::state::memory::share::BALANCER_CORE;
@@ -147,9 +147,8 @@ impl Core {
             (limit.abs_diff(total) / 2 / smp).clamp(USAGE_CHANGE_BYTES_MIN, threshold_for(limit))
         };
         let (memory, limit) = (self.config.memory_max, self.data_limit());
-        let (threshold, kept) = (threshold_for(memory), |it: UsageBytes| {
-            it.data_bytes - it.evictable - it.pending_removal
-        });
+        let threshold = threshold_for(memory);
+        let kept = |it: UsageBytes| it.data_bytes - it.evictable - it.pending_removal;
         usage.state_bytes.abs_diff(reported.state_bytes) >= near(memory, self.node_usage())
             || usage.data_bytes.abs_diff(reported.data_bytes) >= near(limit, self.node_data_bytes())
             || kept(usage).abs_diff(kept(reported)) >= near(limit, self.unevictable_bytes())
@@ -159,20 +158,16 @@ impl Core {
             || usage.total < reported.total && self.budget().is_contended
     }
 
-    pub(crate) fn handle_memory_message(&mut self, now: Time, from: CoreId, body: &MemoryMessage) {
-        self.dispatch_memory_message(now, from, body.0.clone());
-    }
-
     /// Sends a message about memory to a core, which may be this one.
     pub(super) fn send_to(&mut self, now: Time, to: CoreId, body: MemoryBody) {
         if to == self.config.core {
-            self.dispatch_memory_message(now, to, body);
+            self.handle_memory_message(now, to, body);
         } else {
             self.memory.share.send(to, body);
         }
     }
 
-    fn dispatch_memory_message(&mut self, now: Time, from: CoreId, body: MemoryBody) {
+    pub(crate) fn handle_memory_message(&mut self, now: Time, from: CoreId, body: MemoryBody) {
         let pressure = &mut self.memory.pressure;
         match body {
             MemoryBody::RebalanceRequest => self.memory.share.balancer.request_round(),
@@ -232,9 +227,8 @@ impl Core {
         let available = available.max(self.config.memory_max / IMAGE_BUDGET_DIVISOR);
         let part =
             u128::from(available) * u128::from(own) / u128::from((own + others.cow_images).max(1));
-        u64::try_from(part)
-            .expect("a part of `room`")
-            .max(available.saturating_sub(others.cow_images))
+        let part = u64::try_from(part).expect("a part of `available`");
+        part.max(available.saturating_sub(others.cow_images))
     }
 }
 

@@ -81,19 +81,19 @@ fn fire_timers(host: &mut Host, now: Time) {
 
 /// Answers the waiting memory requests in arrival order, and reclaims other groups' unused reservations for them.
 fn serve_memory_requests(host: &mut Host, now: Time) {
-    let mut lack = MemoryDemand::default();
+    let mut demand = MemoryDemand::default();
     let mut still = Vec::new();
     for group in std::mem::take(&mut host.core.memory.waiting_groups) {
         let Some(i) = host.index_of(group) else { continue };
         host.touch(i);
-        if host.replicas[i].answer_memory_requests(&mut host.core, now, lack.needed == 0, &mut lack)
-        {
+        let is_first = demand.needed == 0;
+        if host.replicas[i].answer_memory_requests(&mut host.core, now, is_first, &mut demand) {
             still.push(group);
         }
     }
     let core = &mut host.core;
     core.memory.waiting_groups = still;
-    core.memory.share.demand = lack;
+    core.memory.share.demand = demand;
     if core.is_memory_contended() {
         reclaim_reservations(host, now);
     }
@@ -161,7 +161,7 @@ impl Replica {
     ) {
         match message {
             MemoryMessage::Ask(request) => {
-                self.handle_memory_request(core, now, from, term, request)
+                self.handle_memory_request(core, now, from, term, request);
             }
             MemoryMessage::Offer(offer) => self.handle_memory_offer(core, now, from, offer),
             MemoryMessage::Reclaim => self.release_reservation(core, now),
@@ -170,15 +170,10 @@ impl Replica {
             MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
                 let (group, sample) = (self.group, decode_ranks(ranks));
-                let (size, unconfirmed, in_use_bytes) = (data, unsure, spared);
-                let report = Report {
-                    group,
-                    size,
-                    unconfirmed,
-                    evictable_bytes: evictable,
-                    in_use_bytes,
-                    sample,
-                };
+                let (size, unconfirmed) = (data, unsure);
+                let (evictable_bytes, in_use_bytes) = (evictable, spared);
+                let report =
+                    Report { group, size, unconfirmed, evictable_bytes, in_use_bytes, sample };
                 core.handle_leader_report(now, number, report);
             }
             MemoryMessage::Evict { bytes, data, rank_min } => {

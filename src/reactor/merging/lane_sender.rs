@@ -32,11 +32,8 @@ impl Replica {
         } else {
             LaneRole::Follower
         };
-        LaneReport {
-            last_timestamp: self.raft.last_timestamp(),
-            role,
-            receives_all_entries: self.receives_all_entries(own),
-        }
+        let receives_all_entries = self.receives_all_entries(own);
+        LaneReport { last_timestamp: self.raft.last_timestamp(), role, receives_all_entries }
     }
 
     /// Starts the read-index rounds that the state machine requested from this lane, if a leader is available.
@@ -46,7 +43,7 @@ impl Replica {
         for round in std::mem::take(&mut sender.pending_reads) {
             match self.raft.read(now, round, &mut self.output) {
                 Ok(()) => {}
-                Err(ReadError::NoLeader) if !awaits => sender.finish_read(round, None),
+                Err(ReadError::NoLeader) if !awaits => sender.finished_reads.push((round, None)),
                 // Retry later: this replica runs again when a leader is elected or commits its first entry.
                 Err(ReadError::NotReady | ReadError::NoLeader) => sender.pending_reads.push(round),
             }

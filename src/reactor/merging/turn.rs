@@ -161,7 +161,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     replica.fail_proposed_upto(&mut host.core, merged);
     fail_unmerged(&mut host.core, &merger, readers, is_quarantined);
     let before = merger.merge.index();
-    let was_awaited = host.replicas[base].time.is_expiry_awaited();
+    let was_awaited = host.replicas[base].time.expirer.is_awaited;
     let answer = |replica: &mut Replica, core: &mut Core, merger: &Merger| {
         replica.answer_confirmed_reads(core, wall, |lane, index| {
             matches!(merger.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
@@ -186,7 +186,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     let mut touched = merger.merge.index() > before
         || !replica.output.is_empty()
         || replica.machine.is_suspended()
-        || replica.time.is_expiry_awaited() && !was_awaited;
+        || replica.time.expirer.is_awaited && !was_awaited;
     replica.lanes.merger = Some(merger);
     if has_gap && !is_quarantined {
         replica.quarantine_for_gap(&mut host.core, now);

@@ -382,13 +382,9 @@ pub(crate) fn to_command(
             ref leader_zone,
         } => {
             let leader_zone = leader_zone.as_deref().map(checked_zone).transpose()?;
-            let settings = Overrides {
-                replicas,
-                replace_after_s,
-                balances: balance,
-                is_paused: paused,
-                leader_zone,
-            };
+            let (balances, is_paused) = (balance, paused);
+            let settings =
+                Overrides { replicas, replace_after_s, balances, is_paused, leader_zone };
             Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
         }
         &PlacementOperation::Away { node, away } => Command::SetPolicy(PolicyChange {

@@ -1,5 +1,5 @@
 //! The messages about memory between a node's cores: for redistributing it (`state::memory::balancer`) and for eviction
-//! polls (`memory::surveying`).
+//! polls (`memory::eviction_poll`).
 
 use sunstar_base::GroupId;
 

@@ -2,7 +2,7 @@
 //!
 //! A leader with free space commits nothing if most members have none, since their reserves are soon used up. So a
 //! member with a full disk reports that to the other voters. The leader then imports no slot that can stay where it is,
-//! and rejects client writes if the shortage lasts (`no_room`).
+//! and rejects client writes if the shortage lasts (`out_of_space`).
 
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::META;
@@ -57,8 +57,6 @@ impl Replica {
         let blocks_quorum =
             |voters: &[NodeId]| voters.iter().filter(is_full).count() * 2 >= voters.len().max(1);
         !self.moves.full_disks.is_empty()
-            && [&configuration.voters, &configuration.outgoing]
-                .into_iter()
-                .any(|it| blocks_quorum(it))
+            && (blocks_quorum(&configuration.voters) || blocks_quorum(&configuration.outgoing))
     }
 }

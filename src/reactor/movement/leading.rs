@@ -45,11 +45,6 @@ impl Replica {
             || self.moves.seen_changes != self.slots.change_count()
     }
 
-    /// Returns the bytes reserved for each incoming slot.
-    pub(super) fn slot_reservations(&self) -> impl Iterator<Item = u64> {
-        self.moves.importer.reservations()
-    }
-
     /// Takes the next steps in moving the group's slots, if this replica leads, and returns their
     /// effects.
     pub(super) fn advance_moves(

@@ -31,7 +31,7 @@
 //! done, and asks the shard master what they mean. That is a special case of the above, so a group may change to
 //! version 2 in the middle of a move, or when the shard master has forgotten its next epoch.
 //!
-//! Leaders drive this (`gaining` and `giving` in `state::movement`). They decide from their logs and resend unanswered
+//! Leaders drive this (`gaining` and `exporter` in `state::movement`). They decide from their logs and resend unanswered
 //! messages, so their in-memory state may be lost. `orders` says what the entries do, `state` what they leave behind.
 //! **A group that is where the map has it costs nothing**: no timer, no message.
 //!

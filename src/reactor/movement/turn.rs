@@ -202,9 +202,9 @@ impl Movement {
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let mut capacity =
             ImportBudget::new(host.replicas[i].slot_capacity_with_loans(&host.core.map), segment);
-        let reserved =
-            self.reserving_replicas.iter().flat_map(|&i| host.replicas[i].slot_reservations());
-        reserved.for_each(|bytes| capacity.deduct_log(bytes));
+        for &i in &self.reserving_replicas {
+            host.replicas[i].moves.importer.reservations().for_each(|it| capacity.deduct_log(it));
+        }
         MoveResources {
             capacity,
             disk_full,
@@ -225,14 +225,14 @@ impl Movement {
         origin: Option<MessageOrigin>,
         effects: MoveEffects,
     ) {
-        if host.replicas[i].slot_reservations().any(|bytes| bytes > 0) {
+        if host.replicas[i].moves.importer.reservations().any(|bytes| bytes > 0) {
             self.reserving_replicas.insert(i);
         } else {
             self.reserving_replicas.remove(&i);
         }
         let replica = &mut host.replicas[i];
-        let (reserved, shortfall) =
-            (replica.slot_reservations().sum(), replica.moves.importer.capacity_shortfall());
+        let reserved = replica.moves.importer.reservations().sum();
+        let shortfall = replica.moves.importer.capacity_shortfall();
         replica.reserve_for_slots(&mut host.core, now, reserved, shortfall);
         self.wake_on_capacity(host, i);
         if host.replicas[i].moves.exporter.has_exports() {

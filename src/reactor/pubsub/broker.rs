@@ -181,10 +181,8 @@ impl Broker {
                 Some(NodeStatus::Removed) => return false,
             };
             if let Some((number, batch)) = sent {
-                self.packets.push((
-                    endpoint,
-                    Packet::Batch(BatchId { run_id: self.run_id, number }, batch),
-                ));
+                let id = BatchId { run_id: self.run_id, number };
+                self.packets.push((endpoint, Packet::Batch(id, batch)));
             }
             needs_timer |= remote.is_some() && stream.needs_timer();
             !stream.is_done()

@@ -172,9 +172,7 @@ impl SendQueue {
     }
 
     pub(super) fn is_overdue(&self, now: Time) -> bool {
-        self.in_flight
-            .as_ref()
-            .is_some_and(|in_flight| now.since(in_flight.started_at) >= ACK_TIMEOUT)
+        self.in_flight.as_ref().is_some_and(|it| now.since(it.started_at) >= ACK_TIMEOUT)
     }
 
     /// Marks the destination as unresponsive and drops expired batches. Returns the jobs that stop waiting for it.
@@ -223,10 +221,8 @@ impl SendQueue {
     /// Drops the oldest queued batch if no job awaits it and the predicate `may_drop` accepts it. A batch in flight may
     /// still arrive, but counts as lost, and is never resent under another number.
     fn drop_oldest(&mut self, may_drop: impl Fn(&QueuedBatch) -> bool) -> bool {
-        let Some(queued) = self.queue.pop_front_if(|it| it.fan_out_job.is_none() && may_drop(it))
-        else {
-            return false;
-        };
+        let oldest = self.queue.pop_front_if(|it| it.fan_out_job.is_none() && may_drop(it));
+        let Some(queued) = oldest else { return false };
         *self.byte_counter(&queued) -= queued.memory_cost();
         (self.newest_dropped_at, self.acked_bytes) = (Some(queued.submitted_at), None);
         if let Some(in_flight) = &mut self.in_flight {

@@ -14,7 +14,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, SlotSet, Term, Time, WallTime};
 use sunstar_raft::{Configuration, EntryKind, ForceError};
 use sunstar_wal::{SegmentId, WriteId};
-use sunstar_wire::frame::{FrameKind, scan_trusted};
+use sunstar_wire::frame::{FrameKind, trusted_frames};
 use sunstar_wire::movement::{Order, parse_order};
 
 use super::Recovered;
@@ -174,9 +174,7 @@ fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
     machine.migrating_slots().for_each(|(slot, _)| slots.insert(slot));
     let entries = raft.entries_between(replica.durable.snapshot_index, raft.last_index());
     for entry in entries.into_iter().flatten().filter(|it| it.kind == EntryKind::Command) {
-        let mut rest: &[u8] = &entry.payload;
-        while let Some(frame) = scan_trusted(rest) {
-            rest = &rest[frame.bytes.len()..];
+        for frame in trusted_frames(&entry.payload) {
             let order = (frame.kind == FrameKind::Order).then(|| parse_order(&frame).ok()?);
             match order.flatten() {
                 Some(Order::Raise { version: raised, .. }) => version = version.max(raised),

@@ -24,6 +24,7 @@ use crate::convert::map::first_configuration;
 use crate::core::Core;
 use crate::replica::Replica;
 use crate::state::catching_up::CatchUpProgress;
+use crate::state::membership::Presence;
 use crate::state::snapshots::stream::{LoadedSnapshot, SnapshotContents};
 use crate::state::storage::persistence::Persistence;
 
@@ -96,7 +97,10 @@ pub(crate) fn recover(
             retired.extend(unrecorded.iter().filter(|_| !here).map(|_| info.id));
             unrecorded.unwrap_or_default()
         });
-        let losses = if is_blank(&config, info, snapshot.as_ref(), &log) {
+        // If the disk has no record of a group that this node founded with others, the data may be lost. That loss is
+        // the first record written for the replica, so a crash cannot hide it.
+        let is_empty = snapshot.is_none() && log == RecoveredGroup::default();
+        let losses = if is_empty && is_founded_with_others(&config, info) {
             DataLosses::for_blank_disk()
         } else {
             DataLosses::from_log(&log, snapshots_lost.contains(&info.id))
@@ -107,7 +111,9 @@ pub(crate) fn recover(
         }
         if !has_replica(&config, info, snapshot.as_ref(), &log) {
             removals.extend(snapshot.map(|_| info.id));
-            replicas.push(retired_replica(now, &config, info.id, &log));
+            let (hard_state, doubt) =
+                (hard_state_of(&log), DataLosses::from_log(&log, false).kind());
+            replicas.push(placeholder_replica(now, &config, info.id, hard_state, doubt, 0));
             found.extend(losses.to_log_record(Index::ZERO).map(|record| (info.id, record)));
             continue;
         }
@@ -116,9 +122,8 @@ pub(crate) fn recover(
         let mut replica =
             restore_replica(now, &config, info, snapshot, reset.is_some(), log, data_loss)?;
         replica.catching_up = CatchUpProgress::at_start(&replica.raft);
-        found.extend(
-            losses.to_log_record(replica.raft.last_index()).map(|record| (info.id, record)),
-        );
+        let record = losses.to_log_record(replica.raft.last_index());
+        found.extend(record.map(|record| (info.id, record)));
         replicas.push(replica);
         resets.extend(reset.map(|mark| (info.id, mark)));
     }
@@ -144,10 +149,8 @@ pub(crate) fn recover(
     }
     for replica in &mut replicas {
         if removals.contains(&replica.group) {
-            replica.membership.mark_deleting();
+            replica.membership.presence = Presence::Deleting;
         }
-    }
-    for replica in &mut replicas {
         replica.follow_map(&core.map);
     }
     core.snapshots.remove(&removals);
@@ -197,17 +200,6 @@ fn has_replica(
     !log.retired && (has_data || first || lost || reset > Some(Index::ZERO))
 }
 
-/// Whether the disk has no record of a group that this node founded with other nodes. The possible data loss is the
-/// first record written for such a replica, so a crash cannot hide it.
-fn is_blank(
-    config: &ReactorConfig,
-    info: &GroupInfo,
-    snapshot: Option<&SnapshotContents>,
-    log: &RecoveredGroup,
-) -> bool {
-    is_founded_with_others(config, info) && snapshot.is_none() && *log == RecoveredGroup::default()
-}
-
 /// Whether a group that this node founded, and of which the disk has no record, already ran on a disk that is lost.
 ///
 /// The disk must not begin such a group again: as its only founder, or with other new disks under the other founders'
@@ -255,17 +247,6 @@ pub(crate) fn founding_replica(
     (replica, record)
 }
 
-/// Builds the placeholder for a replica that has left this node, with its stored term and vote.
-fn retired_replica(
-    now: Time,
-    config: &ReactorConfig,
-    group: GroupId,
-    log: &RecoveredGroup,
-) -> Replica {
-    let (hard_state, loss) = (hard_state_of(log), DataLosses::from_log(log, false).kind());
-    placeholder_replica(now, config, group, hard_state, loss, 0)
-}
-
 /// Builds the placeholder for an absent replica. `salt` must differ for each instance of the replica in this process.
 pub(crate) fn placeholder_replica(
     now: Time,
@@ -279,9 +260,8 @@ pub(crate) fn placeholder_replica(
     raft_config.seed ^= salt << 40;
     let (stored, run_id) = (Stored { hard_state, doubt, ..Stored::default() }, raft_config.seed);
     let raft = start_raft(now, raft_config, stored, run_id);
-    let machine = initial_state(group);
-    let mut replica = Replica::new(group, raft, machine);
-    replica.membership.mark_absent();
+    let mut replica = Replica::new(group, raft, initial_state(group));
+    replica.membership.presence = Presence::Absent;
     replica
 }
 

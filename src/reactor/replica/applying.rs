@@ -85,7 +85,7 @@ impl Replica {
         snapshot_index: Index,
         core: &mut Core,
     ) {
-        self.set_state((machine, cut), core);
+        self.set_state(machine, cut, core);
         self.durable.record_install(snapshot_index);
         // These entries were committed in this very turn, and the new state includes them.
         self.output.committed.clear();
@@ -94,7 +94,7 @@ impl Replica {
     }
 
     /// Replaces the replica's state. The old one is freed little by little.
-    pub(crate) fn set_state(&mut self, (machine, cut): (Machine, Option<Cut>), core: &mut Core) {
+    pub(crate) fn set_state(&mut self, machine: Machine, cut: Option<Cut>, core: &mut Core) {
         self.abandon_suspended(core);
         self.reset_merge(cut);
         self.slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");

@@ -12,7 +12,7 @@
 //! Each core runs only one *heavy* call at a time: one that has run for many slices. So neither the
 //! length of a turn nor the memory of half-made results grows with the number of groups.
 
-use sunstar_base::{Time, WallTime};
+use sunstar_base::Time;
 use sunstar_kv::Machine;
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
@@ -21,8 +21,6 @@ use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::state::clients::answers::entries::EntryContext;
-use crate::state::clients::answers::rounds::PausedRead;
-use crate::state::clients::reads::ReadRound;
 use crate::state::clients::suspension::SuspendedWork;
 use crate::state::movement::orders::ApplyTarget;
 
@@ -85,16 +83,7 @@ impl Replica {
         core.retention.recent_instructions += work;
     }
 
-    pub(super) fn suspend_read(
-        &mut self,
-        round: ReadRound,
-        time: WallTime,
-        continuation: PausedRead,
-    ) {
-        self.suspend_work(SuspendedWork::Read { round, time, continuation });
-    }
-
-    fn suspend_work(&mut self, work: SuspendedWork) {
+    pub(super) fn suspend_work(&mut self, work: SuspendedWork) {
         self.requests.suspension.work = Some(Box::new(work));
     }
 

@@ -11,15 +11,13 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::answers::ReplyContext;
 use crate::state::clients::answers::rounds::{PausedRead, RoundProgress};
 use crate::state::clients::reads::ReadRound;
+use crate::state::clients::suspension::SuspendedWork;
 
 impl Replica {
     /// Returns the group, epoch and leader that every reply of this replica carries.
     pub(crate) fn reply_context(&self, core: &Core) -> ReplyContext {
-        ReplyContext {
-            group: self.group.base(),
-            epoch: core.map.epoch,
-            leader: self.raft.leader().or_else(|| core.known_leader(self.group)),
-        }
+        let leader = self.raft.leader().or_else(|| core.known_leader(self.group));
+        ReplyContext { group: self.group.base(), epoch: core.map.epoch, leader }
     }
 
     /// Removes and returns the requests that await the entry at this term and index. Requests whose own entry was
@@ -130,29 +128,24 @@ impl Replica {
             let available = available.saturating_sub(core.read_copies.bytes_excluding(self.group));
             // Split the read memory among the replicas, because one command may make every group buffer a reply.
             self.machine.set_read_memory_limit(available, available / core.memory.node_replicas());
-            self.machine.divide_read_memory(
-                core.long_commands.slot_owner_count(core.config.node, &core.map),
-            );
+            let owners = core.long_commands.slot_owner_count(core.config.node, &core.map);
+            self.machine.divide_read_memory(owners);
         }
         let (context, replies) = (self.reply_context(core), &mut core.outbox.replies);
         let (machine, locator) = (&mut self.machine, (&self.slots, &*core.map));
-        match core.outbox.executor.read(
-            machine,
-            locator,
-            time,
-            (&mut round, rest),
-            context,
-            replies,
-        ) {
+        let executor = &mut core.outbox.executor;
+        match executor.read(machine, locator, time, (&mut round, rest), context, replies) {
             RoundProgress::Complete => return true,
             RoundProgress::AwaitsExpiry(due) => {
                 round.awaited_time = due;
-                self.time.await_expiry();
+                self.time.expirer.is_awaited = true;
                 self.requests.reads.put_back(round);
                 return true;
             }
             RoundProgress::Partial => self.requests.reads.put_back(round),
-            RoundProgress::Suspended(rest) => self.suspend_read(round, time, rest),
+            RoundProgress::Suspended(continuation) => {
+                self.suspend_work(SuspendedWork::Read { round, time, continuation });
+            }
         }
         false
     }

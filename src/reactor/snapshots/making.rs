@@ -79,15 +79,9 @@ impl Core {
     ) {
         assert!(self.snapshots.write_job.is_none(), "one snapshot at a time on a core");
         let number = self.next_id();
-        self.snapshots.write_job = Some(WriteJob {
-            number,
-            group,
-            purpose,
-            stream,
-            offset: 0,
-            at_end: false,
-            throttle: None,
-        });
+        let job =
+            WriteJob { number, group, purpose, stream, offset: 0, at_end: false, throttle: None };
+        self.snapshots.write_job = Some(job);
         self.snapshots.is_chunk_due = true;
         self.snapshots.write_due_chunk(effects);
     }
@@ -165,8 +159,8 @@ impl Replica {
             None if self.lanes.is_merging() => None,
             None => self.replay_onto(core, machine).map(|machine| (machine, None)),
         };
-        if let Some(healed) = healed {
-            self.set_state(healed, core);
+        if let Some((machine, lane_positions)) = healed {
+            self.set_state(machine, lane_positions, core);
             core.persistence.log_mut().trim(self.group, meta.index);
             self.report_compacted(now, meta);
             self.end_quarantine();

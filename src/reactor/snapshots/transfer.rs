@@ -12,7 +12,7 @@
 //!
 //! A piece is acknowledged when it is restored, so no more pieces wait here than the sender's
 //! window allows. A repeated piece, or one after a gap, is answered with the bytes that have
-//! arrived, and the sender goes on from there (`sendings`). The last piece is acknowledged when the
+//! arrived, and the sender goes on from there (`outgoing`). The last piece is acknowledged when the
 //! state is installed, so that the snapshot is not sent again meanwhile.
 
 use sunstar_base::{GroupId, NodeId, Term, Time};
@@ -90,9 +90,8 @@ impl Replica {
     /// no more.
     pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
         let term = self.raft.term();
-        core.snapshots
-            .outgoing
-            .end_other_terms(self.group, self.is_trusted_leader().then_some(term));
+        let led_term = self.is_trusted_leader().then_some(term);
+        core.snapshots.outgoing.end_other_terms(self.group, led_term);
         if let Some(receiver) = self.download.receiver.take_if(|it| it.sender.term != term) {
             receiver.discard(&mut core.garbage);
         }
@@ -219,7 +218,7 @@ impl Replica {
                 let (machine, lane_positions) = (loaded.machine, loaded.lane_positions);
                 receiver.state_bytes = machine.bytes();
                 let install = PendingInstall { from, transfer, bytes, machine, lane_positions };
-                core.snapshots.queue_install(group, loaded.meta, install);
+                core.snapshots.installs.push_back((group, loaded.meta, install));
                 true
             }
             Ok(loaded) => {

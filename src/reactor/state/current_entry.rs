@@ -68,8 +68,8 @@ impl CurrentEntry {
     }
 
     fn with_operation<T>(&self, inspect: impl FnOnce(Operation<'_>) -> T) -> Option<T> {
-        let (mut rest, mut position) = (&self.payload[..], self.position? as usize);
-        while let Some(frame) = frame::scan_trusted(rest) {
+        let mut position = self.position? as usize;
+        for frame in frame::trusted_frames(&self.payload) {
             if frame.kind == FrameKind::Write
                 && let Ok(Request::Write(batch)) = parse_request(&frame)
             {
@@ -78,7 +78,6 @@ impl CurrentEntry {
                 }
                 position -= batch.len();
             }
-            rest = &rest[frame.bytes.len()..];
         }
         None
     }

@@ -27,16 +27,6 @@ impl Membership {
     pub(crate) fn is_staying(&self) -> bool {
         self.presence == Presence::Hosted
     }
-
-    /// Records that the replica has left, but its snapshot files are not deleted yet.
-    pub(crate) fn mark_deleting(&mut self) {
-        self.presence = Presence::Deleting;
-    }
-
-    /// Records that only the replica's term and vote are left here.
-    pub(crate) fn mark_absent(&mut self) {
-        self.presence = Presence::Absent;
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -54,11 +54,8 @@ impl Replica {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
         // Read ahead of the merge's position, since unmerged entries stay in memory. A quarantined replica merges
         // nothing and needs its log to advance for repair, so it uses Raft's applied index.
-        let taken = if self.is_quarantined() {
-            applied
-        } else {
-            self.lanes.last_merged(self.group, applied)
-        };
+        let merged = || self.lanes.last_merged(self.group, applied);
+        let taken = if self.is_quarantined() { applied } else { merged() };
         let has_room = self.raft.bytes_loaded_after(taken.min(applied)) <= read_ahead_bytes(core);
         (has_room && next <= self.raft.commit_index()).then_some((self.group, next))
     }

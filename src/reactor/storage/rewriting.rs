@@ -215,7 +215,7 @@ pub(super) fn handle_rewrite_read(
 /// Begins to write the received state that has waited longest and is still wanted. An unwanted one
 /// must not be written: its file would replace a later snapshot, from which the log goes on.
 fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
-    while let Some((group, meta, install)) = host.core.snapshots.next_install() {
+    while let Some((group, meta, install)) = host.core.snapshots.installs.pop_front() {
         let Some(i) = host.index_of(group) else {
             host.core.garbage.add_machine(install.machine);
             continue;

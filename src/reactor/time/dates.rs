@@ -37,18 +37,14 @@ impl ClockTimers {
 
     /// Compares the dates of the groups led here with the members' clocks, if one of those has changed.
     pub(crate) fn correct_dates(&mut self, host: &mut Host, now: Time) {
-        if self.date_check_at.is_none_or(|at| at > now) {
+        if self.date_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        self.date_check_at = None;
         for i in 0..host.replicas.len() {
             let replica = &host.replicas[i];
             let has_dates = replica.machine.rules().has_dates();
-            if !has_dates
-                || !replica.is_trusted_leader()
-                || !replica.is_hosted()
-                || replica.lanes.is_stateless()
-            {
+            let leads = replica.is_trusted_leader() && replica.is_hosted();
+            if !has_dates || !leads || replica.lanes.is_stateless() {
                 continue;
             }
             let log_time = host.log_time(i, now);

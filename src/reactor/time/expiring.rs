@@ -111,9 +111,7 @@ impl Replica {
         let wall = self.log_time(core, now);
         let mut payload = Bytes::default();
         if self.defers_key_expiry(now) {
-            let mut order = Vec::new();
-            Order::ADVANCE_TIME.encode(&mut order);
-            payload = Bytes::copy_of(&order);
+            payload = Bytes::copy_of(&Order::ADVANCE_TIME.to_frame());
         }
         if let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output) {
             let (next_at, proposed_at) = (self.time.expirer.next_at, Some(now));

@@ -5,7 +5,7 @@ use sunstar_placement::META;
 use sunstar_raft as raft;
 use sunstar_wire::frame;
 use sunstar_wire::movement::{Message, parse_message};
-use sunstar_wire::peer::{self, HashMessage, PeerMessage};
+use sunstar_wire::peer::{self, HashMessage, PeerBody, PeerMessage};
 
 use super::Reactor;
 use crate::admin::{Caller, LeaderRequest, RequestKind};
@@ -62,22 +62,22 @@ impl Reactor {
             (IncomingMessage::GroupLocation(location), _) => {
                 self.members.handle_location(host, movement, from.node, group, &location);
             }
-            (IncomingMessage::AdminRequest { request, body }, _) => {
+            (IncomingMessage::Verbatim(PeerBody::AdminRequest { request, body }), _) => {
                 self.handle_admin_request(now, from.node, group, request, body);
             }
-            (IncomingMessage::AdminReply { request, body }, _) => {
+            (IncomingMessage::Verbatim(PeerBody::AdminReply { request, body }), _) => {
                 self.admin.handle_reply(&mut host.core, request, body);
             }
-            (IncomingMessage::UserSync(message), _) => {
+            (IncomingMessage::Verbatim(PeerBody::Users(message)), _) => {
                 self.users.receive(&mut host.core, from.node, &message);
             }
-            (IncomingMessage::PubSub(body), _) => {
+            (IncomingMessage::Verbatim(PeerBody::PubSub(body)), _) => {
                 host.core.broker.handle_peer_packet(now, from, body);
             }
-            (IncomingMessage::Map { epoch, body }, _) => {
+            (IncomingMessage::Verbatim(PeerBody::Map { epoch, body }), _) => {
                 self.placement.handle_map_message(host, movement, now, from.node, epoch, body);
             }
-            (IncomingMessage::SlotMigration { body, sender, hops }, _) => {
+            (IncomingMessage::Verbatim(PeerBody::Movement { body, sender, sent: hops }), _) => {
                 let origin = MessageOrigin { sender, node: from.node };
                 movement.receive_or_relay(host, now, group, origin, hops, body);
             }
@@ -103,28 +103,23 @@ impl Reactor {
             }
             (IncomingMessage::SnapshotChunk(chunk), Some(i)) => {
                 host.touch(i).catching_up.set_target_index(chunk.index);
-                host.replicas[i].handle_snapshot_chunk(
-                    &mut host.core,
-                    from.node,
-                    term,
-                    &chunk,
-                    now,
-                );
+                let core = &mut host.core;
+                host.replicas[i].handle_snapshot_chunk(core, from.node, term, &chunk, now);
             }
             (IncomingMessage::SnapshotAck(ack), Some(i)) => {
                 host.touch(i);
                 host.replicas[i].handle_snapshot_ack(&mut host.core, from.node, ack, now);
             }
-            (IncomingMessage::StateHash(HashMessage::Wants), Some(i)) => {
+            (IncomingMessage::Verbatim(PeerBody::State(HashMessage::Wants)), Some(i)) => {
                 host.replicas[i].handle_state_request(&mut host.core, from.node, now);
                 host.touch(i);
             }
-            (IncomingMessage::StateHash(message), Some(i)) => {
+            (IncomingMessage::Verbatim(PeerBody::State(message)), Some(i)) => {
                 let core = &mut host.core;
                 host.replicas[i].handle_state_message(core, now, from.node, term, message);
                 host.touch(i);
             }
-            (IncomingMessage::MemoryControl(message), Some(i)) => {
+            (IncomingMessage::Verbatim(PeerBody::Room(message)), Some(i)) => {
                 deliver_memory_message(host, now, i, from.node, term, message);
             }
             _ => {}
@@ -137,9 +132,7 @@ impl Reactor {
             CoreMessage::Request { connection, frame } => {
                 route_forwarded_frame(host, now, from, connection, frame);
             }
-            CoreMessage::Reply { connection, bytes } => {
-                host.core.outbox.relay(connection, &bytes);
-            }
+            CoreMessage::Reply { connection, bytes } => host.core.outbox.relay(connection, &bytes),
             CoreMessage::ClientClosed { connection } => {
                 handle_client_closed(host, now, Some(from), connection);
             }
@@ -148,17 +141,13 @@ impl Reactor {
                 _ = self.members.record_location(host, movement, group, &location);
             }
             CoreMessage::NewShardMap { bytes } => self.adopt_map(now, &bytes),
-            CoreMessage::MapOverdue { bytes } => {
-                use_overdue_map(host, movement, &bytes);
-            }
-            CoreMessage::MemoryControl(body) => host.core.handle_memory_message(now, from, &body),
+            CoreMessage::MapOverdue { bytes } => use_overdue_map(host, movement, &bytes),
+            CoreMessage::MemoryControl(body) => host.core.handle_memory_message(now, from, body.0),
             CoreMessage::UserSync(update) => {
                 self.users.handle_update(&mut host.core, from, *update);
             }
             CoreMessage::PubSub(packet) => host.core.broker.handle_core_packet(now, from, *packet),
-            CoreMessage::VersionInForce { version } => {
-                set_version_in_force(host, version, false);
-            }
+            CoreMessage::VersionInForce { version } => set_version_in_force(host, version, false),
             CoreMessage::VersionTrusted { version } => handle_version_trusted(host, version),
             CoreMessage::LaneTraffic { lane, body } => handle_lane_message(host, now, lane, *body),
             CoreMessage::SlotMigration { group, bytes } => {

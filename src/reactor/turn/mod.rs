@@ -141,9 +141,7 @@ impl Reactor {
                 self.clock_timers.set_wall_offset(&mut host.core, now, offset);
             }
             // Commands already accepted from a closed connection are still executed.
-            Input::ClientClosed { connection } => {
-                handle_client_closed(host, now, None, connection);
-            }
+            Input::ClientClosed { connection } => handle_client_closed(host, now, None, connection),
             Input::Tick => {}
         }
     }
@@ -151,7 +149,7 @@ impl Reactor {
     /// Ends an event-loop turn: proposes, replicates and applies entries, and adds the resulting I/O to `effects`.
     pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
         self.turn_count += 1;
-        self.host.core.long_commands.begin_turn();
+        self.host.core.long_commands.current_turn += 1;
         send_busy_notices(&mut self.host);
         self.tick(now);
         self.backups.expire_sessions(&mut self.host.core, now);
@@ -188,12 +186,8 @@ impl Reactor {
         self.handovers.watch_disk(&mut self.host.core, now);
         self.backups.pin_images(&mut self.host);
         self.usage_tracker.measure_skipped(&self.host);
-        self.image_limiter.enforce_budget(
-            &mut self.host,
-            &mut self.movement,
-            &mut self.backups,
-            now,
-        );
+        let Self { host, movement, backups, .. } = self;
+        self.image_limiter.enforce_budget(host, movement, backups, now);
         self.movement.reclaim_memory(&mut self.host, now);
         expire_read_copies(&mut self.host, now);
         finish_memory_turn(&mut self.host.core, now);
@@ -212,11 +206,8 @@ impl Reactor {
         core.snapshots.outgoing.send(now, &mut core.peers);
         core.peers.drain_into(effects);
         for send in &effects.peer_sends {
-            core.peers.large_batches.record(
-                now,
-                send.bytes.len() as u64,
-                core.config.election_timeout,
-            );
+            let bytes = send.bytes.len() as u64;
+            core.peers.large_batches.record(now, bytes, core.config.election_timeout);
         }
         core.outbox.replies.drain(core.broker.undelivered_batches(now), effects);
         effects.core_sends.append(&mut core.core_sends);

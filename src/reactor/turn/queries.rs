@@ -29,11 +29,8 @@ use crate::time::wall_clock::{restart_log_time, wall_clock_lag};
 impl Reactor {
     /// Returns the approximate bytes of the core's states, log entries, incoming snapshots and copy-on-write images.
     pub const fn held_bytes(&self) -> u64 {
-        let core = &self.host.core;
-        core.usage.state
-            + core.usage.entry_bytes
-            + core.usage.incoming_snapshot
-            + core.memory.image_bytes
+        let (usage, memory) = (&self.host.core.usage, &self.host.core.memory);
+        usage.state + usage.entry_bytes + usage.incoming_snapshot + memory.image_bytes
     }
 
     /// Returns the last durable log batch with data, to which the driver advances `wal::EndMark`.
@@ -86,7 +83,7 @@ impl Reactor {
 
     /// A summary for the administration port; `with_hash` computes state hashes, O(state).
     pub fn status(&self, with_hash: bool) -> CoreStatus {
-        let counters = self.host.core.outbox.counters();
+        let counters = self.host.core.outbox.executor.counters;
         let (log_writes, log_bytes, waits) = self.host.core.persistence.totals();
         let data = self.host.replicas.iter().map(|replica| replica.machine.data_size().bytes);
         let pressure = &self.host.core.memory.pressure;
@@ -122,7 +119,7 @@ impl Reactor {
             snapshots_received_bytes: self.host.core.usage.incoming_snapshot,
             unreclaimed_keys: self.movement.unreclaimed_keys(&self.host),
             snapshots: self.host.core.snapshots.finished_count(),
-            makes_snapshot: self.host.core.snapshots.is_writing_any(),
+            makes_snapshot: self.host.core.snapshots.write_job.is_some(),
             divergences: self.host.core.divergences,
         }
     }
@@ -272,7 +269,7 @@ impl Reactor {
     /// Whether no command or read awaits its outcome here. The log may still be writing entries of
     /// groups led elsewhere.
     pub fn has_no_pending_requests(&self) -> bool {
-        self.host.core.outbox.is_empty()
+        self.host.core.outbox.replies.is_empty()
             && self.host.merges.is_quiescent()
             && self.host.replicas.iter().all(Replica::is_quiescent)
     }

@@ -98,12 +98,8 @@ impl UserReplicator {
         }
     }
 
-    fn is_synced(
-        &self,
-        core: &Core,
-        &PendingChange { version, applied_at, .. }: &PendingChange,
-        now: Time,
-    ) -> bool {
+    fn is_synced(&self, core: &Core, change: &PendingChange, now: Time) -> bool {
+        let PendingChange { version, applied_at, .. } = *change;
         let enforces = |node| self.versions_of(core, node).is_some_and(|it| it.applied >= version);
         let has_stored = |node| {
             self.versions_of(core, node).is_some_and(|it| it.applied.min(it.stored) >= version)

@@ -196,7 +196,7 @@ pub struct Operation<'a> {
     pub sequence: Sequence,
     /// The command's type.
     pub kind: OperationKind,
-    /// Any of `FLAG_EXPECT_ABSENT`, `FLAG_BY_SLOT`, `ORDERED` and `FLAG_MAY_OVERTAKE`.
+    /// Any of `FLAG_EXPECT_ABSENT`, `FLAG_BY_SLOT`, `FLAG_ORDERED` and `FLAG_MAY_OVERTAKE`.
     pub flags: u8,
     /// The key, `1..=KEY_MAX` bytes; with `FLAG_BY_SLOT` the slot instead.
     pub key: &'a [u8],

@@ -219,19 +219,23 @@ impl Order<'_> {
         (frame.kind == FrameKind::Order).then(|| parse_order(&frame).ok()?)?
     }
 
+    /// Returns the command's frame.
+    pub fn to_frame(&self) -> Vec<u8> {
+        let mut frame = Vec::new();
+        self.encode(&mut frame);
+        frame
+    }
+
     /// Appends the command's frame to `out`, which holds whole frames only.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         self.to_wire_fields().encode(FrameKind::Order, out);
-        let frame = &out[start..];
+        let is_small = out.len() - start <= SMALL_ENTRY_BYTES_MAX;
         if matches!(
             self,
             Order::Raise { .. } | Order::SetDate { .. } | Order::Evict { victims: [] }
         ) {
-            assert!(
-                frame.len() <= SMALL_ENTRY_BYTES_MAX,
-                "`parse_small_entry` would overlook {self:?}"
-            );
+            assert!(is_small, "`parse_small_entry` would overlook {self:?}");
         }
     }
 
@@ -243,14 +247,8 @@ impl Order<'_> {
                 Fields { kind: Kind::BeginEpoch, epoch, gained, lost, ..none }
             }
             Order::Adopt { epoch, created_epoch, ref owned_slots, lost_slots: ref lost } => {
-                Fields {
-                    kind: Kind::Adopt,
-                    epoch,
-                    next: created_epoch,
-                    gained: owned_slots,
-                    lost,
-                    ..none
-                }
+                let (next, gained) = (created_epoch, owned_slots);
+                Fields { kind: Kind::Adopt, epoch, next, gained, lost, ..none }
             }
             Order::Recovered { lost_groups: ref groups } => {
                 Fields { kind: Kind::Recovered, groups, ..none }

@@ -10,6 +10,9 @@ use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind, HEADER_LEN};
 use crate::generated::peer as schema;
 
+/// A message body's union tag, and the offset of its table.
+type EncodedBody = (schema::Body, WIPOffset<UnionWIPOffset>);
+
 /// Collects one event-loop turn's messages for one peer core, in reused buffers.
 #[derive(Default)]
 pub struct PeerBatchBuilder {
@@ -103,7 +106,9 @@ impl PeerBatchBuilder {
         }
         let node_message = self.encode_node_message(body);
         let (body_type, body) = node_message.unwrap_or_else(|| self.encode_body(body));
-        self.push_message(group, term, body_type, body);
+        let args =
+            schema::MessageArgs { group: group.0, term: term.0, body_type, body: Some(body) };
+        self.messages.push(schema::Message::create(self.encoder.body(), &args));
     }
 
     /// Adds an `Append` with copies of the entries.
@@ -233,24 +238,8 @@ impl PeerBatchBuilder {
         self.messages.clear();
     }
 
-    fn push_message(
-        &mut self,
-        group: GroupId,
-        term: Term,
-        body_type: schema::Body,
-        body: WIPOffset<UnionWIPOffset>,
-    ) {
-        let (group, term) = (group.0, term.0);
-        let args = schema::MessageArgs { group, term, body_type, body: Some(body) };
-        let message = schema::Message::create(self.encoder.body(), &args);
-        self.messages.push(message);
-    }
-
     /// Encodes a node-level message, or returns `None` for a message of Raft itself.
-    fn encode_node_message(
-        &mut self,
-        body: &PeerBody<'_>,
-    ) -> Option<(schema::Body, WIPOffset<UnionWIPOffset>)> {
+    fn encode_node_message(&mut self, body: &PeerBody<'_>) -> Option<EncodedBody> {
         Some(match *body {
             PeerBody::Whereabouts { committed: (term, index), leader, configuration } => {
                 let args = schema::WhereaboutsArgs {
@@ -298,8 +287,8 @@ impl PeerBatchBuilder {
             PeerBody::Movement { body, sender, sent } => {
                 let body = Some(self.encoder.bytes(body));
                 let args = schema::MovementArgs { body, sender: sender.0, sent };
-                let room = schema::Movement::create(self.encoder.body(), &args);
-                (schema::Body::Movement, room.as_union_value())
+                let movement = schema::Movement::create(self.encoder.body(), &args);
+                (schema::Body::Movement, movement.as_union_value())
             }
             PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
                 let (index, term, data) = (index.0, term.0, Some(self.encoder.bytes(data)));
@@ -317,10 +306,7 @@ impl PeerBatchBuilder {
     }
 
     /// Encodes a message for recovering from data loss or for comparing state hashes, or returns `None` for any other.
-    fn encode_survey(
-        &mut self,
-        body: &PeerBody<'_>,
-    ) -> Option<(schema::Body, WIPOffset<UnionWIPOffset>)> {
+    fn encode_survey(&mut self, body: &PeerBody<'_>) -> Option<EncodedBody> {
         let fbb = self.encoder.body();
         Some(match *body {
             PeerBody::Survey { request } => {
@@ -341,23 +327,22 @@ impl PeerBatchBuilder {
                 (schema::Body::SurveyResponse, response.as_union_value())
             }
             PeerBody::State(message) => {
-                let args = state_args(message);
-                let table = schema::State::create(self.encoder.body(), &args);
+                let table = schema::State::create(fbb, &state_args(message));
                 (schema::Body::State, table.as_union_value())
             }
             _ => return None,
         })
     }
 
-    fn encode_body(&mut self, body: &PeerBody<'_>) -> (schema::Body, WIPOffset<UnionWIPOffset>) {
+    fn encode_body(&mut self, body: &PeerBody<'_>) -> EncodedBody {
         let data = match body {
             PeerBody::Propose { payload, .. } => Some(self.encoder.bytes(payload)),
             _ => None,
         };
         let fbb = self.encoder.body();
         macro_rules! table {
-            ($name:ident, $args:ident { $($field:ident: $value:expr),* $(,)? }) => {{
-                let args = schema::$args { $($field: $value),* };
+            ($name:ident, $args:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
+                let args = schema::$args { $($field $(: $value)?),* };
                 (schema::Body::$name, schema::$name::create(fbb, &args).as_union_value())
             }};
         }
@@ -366,14 +351,14 @@ impl PeerBatchBuilder {
                 table!(PreVote, PreVoteArgs { last_index: last_index.0, last_term: last_term.0 })
             }
             PeerBody::PreVoteResponse { granted } => {
-                table!(PreVoteResponse, PreVoteResponseArgs { granted: granted })
+                table!(PreVoteResponse, PreVoteResponseArgs { granted })
             }
             PeerBody::Vote { last_index, last_term, transfer } => table!(
                 Vote,
-                VoteArgs { last_index: last_index.0, last_term: last_term.0, transfer: transfer }
+                VoteArgs { last_index: last_index.0, last_term: last_term.0, transfer }
             ),
             PeerBody::VoteResponse { granted } => {
-                table!(VoteResponse, VoteResponseArgs { granted: granted })
+                table!(VoteResponse, VoteResponseArgs { granted })
             }
             PeerBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
                 table!(
@@ -382,41 +367,32 @@ impl PeerBatchBuilder {
                         rejected_index: rejected_index.0,
                         hint_index: hint_index.0,
                         hint_term: hint_term.0,
-                        provisional: provisional,
+                        provisional,
                     }
                 )
             }
             PeerBody::Heartbeat { commit_index, round } => {
-                table!(Heartbeat, HeartbeatArgs { commit_index: commit_index.0, round: round })
+                table!(Heartbeat, HeartbeatArgs { commit_index: commit_index.0, round })
             }
             PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
+                let (commit_index, promised, clock) = (commit_index.0, promised.0, clock.0);
                 table!(
                     HeartbeatResponse,
-                    HeartbeatResponseArgs {
-                        round: round,
-                        commit_index: commit_index.0,
-                        promised: promised.0,
-                        clock: clock.0,
-                        provisional: provisional,
-                    }
+                    HeartbeatResponseArgs { round, commit_index, promised, clock, provisional }
                 )
             }
             PeerBody::ReadIndex { request } => {
-                table!(ReadIndex, ReadIndexArgs { request: request })
+                table!(ReadIndex, ReadIndexArgs { request })
             }
-            PeerBody::ReadIndexResponse { request, index } => table!(
-                ReadIndexResponse,
-                ReadIndexResponseArgs {
-                    request: request,
-                    index: index.unwrap_or_default().0,
-                    known: index.is_some(),
-                }
-            ),
+            PeerBody::ReadIndexResponse { request, index } => {
+                let (known, index) = (index.is_some(), index.unwrap_or_default().0);
+                table!(ReadIndexResponse, ReadIndexResponseArgs { request, index, known })
+            }
             PeerBody::TimeoutNow => table!(TimeoutNow, TimeoutNowArgs {}),
             PeerBody::WhoLeads => table!(WhoLeads, WhoLeadsArgs {}),
             PeerBody::Propose { request, kind, .. } => table!(
                 Propose,
-                ProposeArgs { request: request, kind: schema::EntryKind(kind), payload: data }
+                ProposeArgs { request, kind: schema::EntryKind(kind), payload: data }
             ),
             PeerBody::ProposeResponse { request, result } => {
                 let (term, index) = result.unwrap_or_default();
@@ -424,7 +400,7 @@ impl PeerBatchBuilder {
                 table!(
                     ProposeResponse,
                     ProposeResponseArgs {
-                        request: request,
+                        request,
                         term: term.0,
                         index: index.0,
                         refusal: schema::Refusal(refusal.map_or(0, |refusal| refusal.reason)),

@@ -156,10 +156,8 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
         }
         schema::Body::Heartbeat => {
             let heartbeat = message.body_as_heartbeat().expect(MISSING_BODY_PANIC);
-            PeerBody::Heartbeat {
-                commit_index: Index(heartbeat.commit_index()),
-                round: heartbeat.round(),
-            }
+            let commit_index = Index(heartbeat.commit_index());
+            PeerBody::Heartbeat { commit_index, round: heartbeat.round() }
         }
         schema::Body::HeartbeatResponse => {
             let response = message.body_as_heartbeat_response().expect(MISSING_BODY_PANIC);
@@ -208,11 +206,8 @@ fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
         }
         schema::Body::SnapshotAck => {
             let ack = message.body_as_snapshot_ack().expect(MISSING_BODY_PANIC);
-            PeerBody::SnapshotAck {
-                transfer: ack.transfer(),
-                next_offset: ack.next_offset(),
-                failed: ack.failed(),
-            }
+            let (transfer, next_offset) = (ack.transfer(), ack.next_offset());
+            PeerBody::SnapshotAck { transfer, next_offset, failed: ack.failed() }
         }
         schema::Body::Whereabouts => {
             let location = message.body_as_whereabouts().expect(MISSING_BODY_PANIC);

@@ -133,15 +133,10 @@ impl<'a> MemoryMessage<'a> {
             Self::Stalled { bytes } => schema::RoomArgs { topic: Topic::Stalled, bytes, ..none },
             Self::Shrink { bytes } => schema::RoomArgs { topic: Topic::Shrink, bytes, ..none },
             Self::Survey { number } => schema::RoomArgs { topic: Topic::Survey, number, ..none },
-            Self::Report { number, data, unsure, evictable, spared, .. } => schema::RoomArgs {
-                topic: Topic::Report,
-                number,
-                data,
-                unsure,
-                evictable,
-                spared,
-                ..none
-            },
+            Self::Report { number, data, unsure, evictable, spared, .. } => {
+                let topic = Topic::Report;
+                schema::RoomArgs { topic, number, data, unsure, evictable, spared, ..none }
+            }
             Self::Evict { bytes, data, rank_min } => {
                 schema::RoomArgs { topic: Topic::Evict, bytes, data, least: rank_min, ..none }
             }

@@ -108,12 +108,7 @@ fn a_batch_filled_to_the_limit_is_accepted() {
     let largest = vec![7; ENTRY_BYTES_MAX + CLIENT_FRAME_BODY_MAX];
     let mut count = 0;
     while builder.fits(1, largest.len()) {
-        builder.push_append(
-            GroupId(1),
-            Term(1),
-            APPEND_HEAD,
-            std::iter::once(sample_entry(&largest)),
-        );
+        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, [sample_entry(&largest)].into_iter());
         count += 1;
     }
     assert_eq!(count, 3);

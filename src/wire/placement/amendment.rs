@@ -19,10 +19,8 @@ pub(super) fn build_amendment(
 ) -> WIPOffset<schema::Amendment<'static>> {
     let placed = |AmendedGroup { group, members, leader }: &AmendedGroup| {
         let members = Some(build_node_ids(members, body));
-        schema::Placed::create(
-            body,
-            &schema::PlacedArgs { group: group.0, members, leader: leader.0 },
-        )
+        let args = schema::PlacedArgs { group: group.0, members, leader: leader.0 };
+        schema::Placed::create(body, &args)
     };
     let groups: Vec<_> = amendment.groups.iter().map(placed).collect();
     let args = schema::AmendmentArgs {
@@ -40,13 +38,9 @@ pub(super) fn parse_amendment(amendment: schema::Amendment<'_>) -> Result<MapAme
         let (group, leader) = (GroupId(it.group()), NodeId(it.leader()));
         Ok(AmendedGroup { group, members: node_ids_of(Some(it.members()))?, leader })
     };
+    let groups = amendment.groups().into_iter().flatten().map(placed);
     Ok(MapAmendment {
-        groups: amendment
-            .groups()
-            .into_iter()
-            .flatten()
-            .map(placed)
-            .collect::<Result<_, WireError>>()?,
+        groups: groups.collect::<Result<_, WireError>>()?,
         slots: parse_ranges(amendment.slots())?,
         layout: parse_layout(amendment.layout())?,
         incarnations: parse_identities(amendment.incarnations())?,

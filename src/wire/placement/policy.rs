@@ -76,10 +76,8 @@ pub(super) fn build_change(
 
 pub(super) fn parse_change(change: &schema::SetPolicy<'_>) -> Result<PolicyChange, WireError> {
     fn merge_flags<T>(set: Vec<T>, cleared: Vec<T>) -> Vec<(T, bool)> {
-        set.into_iter()
-            .map(|it| (it, true))
-            .chain(cleared.into_iter().map(|it| (it, false)))
-            .collect()
+        let set = set.into_iter().map(|it| (it, true));
+        set.chain(cleared.into_iter().map(|it| (it, false))).collect()
     }
     Ok(PolicyChange {
         settings: parse_choices(change.choices()),
@@ -134,10 +132,8 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
         Action::Place { groups, lost_nodes } => {
             let build = |(GroupId(group), members): &(GroupId, Vec<NodeId>)| {
                 let members = Some(build_node_ids(members, body));
-                schema::SetMembers::create(
-                    body,
-                    &schema::SetMembersArgs { group: *group, members, since: 0 },
-                )
+                let args = schema::SetMembersArgs { group: *group, members, since: 0 };
+                schema::SetMembers::create(body, &args)
             };
             let groups: Vec<_> = groups.iter().map(build).collect();
             let (groups, nodes) =

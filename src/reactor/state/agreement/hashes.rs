@@ -134,7 +134,7 @@ impl StateHashes {
         if applied.0 == index {
             self.last_recorded = Some(applied);
         }
-        if let Some((_, hash)) = self.last_recorded.filter(|recorded| recorded.0 == index) {
+        if let Some(hash) = self.recorded_at(index) {
             return Some(hash);
         }
         self.wanted_index = (applied.0 < index).then_some(index);
@@ -248,10 +248,8 @@ fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -
     match support.into_iter().find(|(_, count)| count * 2 > voters) {
         Some((majority_hash, _)) => {
             let wrong = hashes.iter().filter(|(_, hash)| **hash != majority_hash);
-            HashComparison::Diverged {
-                majority_hash,
-                members: wrong.map(|(node, _)| *node).collect(),
-            }
+            let members = wrong.map(|(node, _)| *node).collect();
+            HashComparison::Diverged { majority_hash, members }
         }
         None => HashComparison::NoMajority,
     }

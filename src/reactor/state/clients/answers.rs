@@ -54,14 +54,8 @@ pub(crate) struct ReplyContext {
 
 impl ReplyContext {
     fn reply_head(self, request: u64, outcome: Outcome) -> ReplyHead {
-        ReplyHead {
-            request,
-            session: SessionId(0),
-            leader: self.leader.unwrap_or_default(),
-            epoch: self.epoch,
-            group: self.group,
-            outcome,
-        }
+        let (group, epoch, leader) = (self.group, self.epoch, self.leader.unwrap_or_default());
+        ReplyHead { request, session: SessionId(0), leader, epoch, group, outcome }
     }
 }
 

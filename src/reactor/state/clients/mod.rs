@@ -20,7 +20,7 @@ use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use self::answers::entries::EntryContext;
-use self::answers::{CommandCounters, CommandExecutor, ReplyContext};
+use self::answers::{CommandExecutor, ReplyContext};
 use self::proposed::PendingProposals;
 use self::queue::ProposalQueue;
 use self::reads::PendingReads;
@@ -125,11 +125,6 @@ impl Outbox {
         }
     }
 
-    /// Whether the replies of this event-loop turn have reached the limit on bytes of values.
-    pub(crate) fn is_full(&self) -> bool {
-        self.replies.is_full()
-    }
-
     /// Passes another core's reply on to a connection of this one.
     pub(crate) fn relay(&mut self, connection: ConnectionId, bytes: &[u8]) {
         self.replies.buffer(Origin { core: None, connection }).frames.extend_from_slice(bytes);
@@ -138,14 +133,6 @@ impl Outbox {
     /// Passes another core's replies on to a connection of this core's gateway.
     pub(crate) fn relay_local(&mut self, LocalReplies { connection, replies }: LocalReplies) {
         self.replies.buffer(Origin { core: None, connection }).local_replies.extend(replies);
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.replies.is_empty()
-    }
-
-    pub(crate) fn counters(&self) -> CommandCounters {
-        self.executor.counters
     }
 
     /// Replies with `outcome` to every request in `waiting`: it was rejected here, or its outcome

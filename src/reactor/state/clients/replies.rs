@@ -88,7 +88,7 @@ impl Replies {
     }
 
     /// Whether the replies of this event-loop turn have reached the limit on bytes of values.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.value_bytes >= ANSWER_BYTES_MAX
     }
 
@@ -97,7 +97,7 @@ impl Replies {
         self.closes.push(CloseConnection { connection, reason });
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.buffers.is_empty() && self.closes.is_empty()
     }
 

@@ -50,10 +50,6 @@ pub(crate) enum SuspendedWork {
 }
 
 impl LongCommands {
-    pub(crate) const fn begin_turn(&mut self) {
-        self.current_turn += 1;
-    }
-
     /// How many of this node's groups own slots, and so can each hold a long reply. Counted once in each epoch.
     pub(crate) fn slot_owner_count(&mut self, node: NodeId, map: &ShardMap) -> usize {
         if self.slot_owners_cache.0 != map.epoch {

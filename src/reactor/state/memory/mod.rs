@@ -54,10 +54,6 @@ impl CoreMemory {
         alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.eviction_check_at).min()
     }
 
-    pub(crate) const fn add_replica(&mut self) {
-        self.replica_count += 1;
-    }
-
     /// Returns the approximate number of replicas on the node.
     pub(crate) fn node_replicas(&self) -> u64 {
         (self.replica_count + self.share.other_cores_usage().replica_count).max(1)

@@ -39,10 +39,9 @@ impl MemoryOffers {
     /// Forgets the offer of a node that is down or has restarted, whose reservation is gone.
     /// Returns whether it is a member.
     pub(crate) fn forget(&mut self, node: NodeId, is_up: bool) -> bool {
-        let member = self.0.iter_mut().find(|member| member.node == node);
-        member
-            .map(|member| *member = MemberOffer { is_excluded: !is_up, ..MemberOffer::new(node) })
-            .is_some()
+        let Some(member) = self.0.iter_mut().find(|it| it.node == node) else { return false };
+        *member = MemberOffer { is_excluded: !is_up, ..MemberOffer::new(node) };
+        true
     }
 
     /// Records a new memory request to all members, and caps their earlier offers at `ceiling` bytes.

@@ -83,10 +83,8 @@ mod tests {
     fn amounts(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
         let reports: Vec<_> = reports.iter().collect();
         let limits = EvictionLimits { limit, headroom: 10, samples: 5 };
-        compute_quotas(&reports, limits, shortfall)
-            .iter()
-            .map(|it| (it.group.0, it.bytes))
-            .collect()
+        let quotas = compute_quotas(&reports, limits, shortfall);
+        quotas.iter().map(|it| (it.group.0, it.bytes)).collect()
     }
 
     #[test]

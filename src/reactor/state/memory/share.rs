@@ -57,11 +57,6 @@ impl MemoryShare {
         self.allotment.other_cores_usage
     }
 
-    /// Whether the waiting groups of another core are served before this core's.
-    pub(crate) const fn has_lower_priority(&self) -> bool {
-        self.allotment.has_lower_priority
-    }
-
     pub(crate) const fn has_completed_round(&self, round: u64) -> bool {
         self.completed_rounds >= round
     }

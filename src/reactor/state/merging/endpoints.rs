@@ -1,4 +1,4 @@
-//! The state at both ends of the link between a lane (`outlet`) and its group's state machine (`inlet`).
+//! The state at both ends of the link between a lane (`lane_sender`) and its group's state machine (`lane_reader`).
 
 use std::collections::VecDeque;
 
@@ -58,11 +58,6 @@ impl LaneSender {
             snapshot_requested_at: None,
             is_saturated: false,
         }
-    }
-
-    /// Records the read index of a round, or `None` if the round failed.
-    pub(crate) fn finish_read(&mut self, round: u64, index: Option<Index>) {
-        self.finished_reads.push((round, index));
     }
 
     /// Returns the last entry that may be evicted from memory, given that the lane is committed up to `applied`.

@@ -65,7 +65,7 @@ impl LaneState {
         let Some(sender) = &mut self.sender else { return false };
         let failed = output.reads_failed.drain(..).map(|round| (round, None));
         let read = output.reads.drain(..).map(|read| (read.context, Some(read.index)));
-        read.chain(failed).for_each(|(round, index)| sender.finish_read(round, index));
+        sender.finished_reads.extend(read.chain(failed));
         true
     }
 
@@ -170,15 +170,13 @@ impl Merger {
     }
 
     pub(crate) fn new(cut: Cut, snapshot_index: Index) -> Self {
-        let merge = Merge::new(MERGE_CONFIG, cut);
-        let last_log_position = Default::default();
         Self {
-            merge,
+            merge: Merge::new(MERGE_CONFIG, cut),
             snapshot_index,
             snapshot_positions: None,
             has_new_snapshot: false,
             was_state_replaced: true,
-            last_log_position,
+            last_log_position: Default::default(),
             mean_wait: 0,
             is_saturated: false,
         }

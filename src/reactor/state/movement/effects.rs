@@ -45,9 +45,7 @@ impl MoveEffects {
 
     /// Queues a control command for the group's log. If `uses_reserve`, it is logged even on a full disk.
     pub(super) fn propose_with(&mut self, order: &Order<'_>, uses_reserve: bool) {
-        let mut frame = Vec::new();
-        order.encode(&mut frame);
-        self.control_frames.push((AlignedBuf::copy_of(&frame), uses_reserve));
+        self.control_frames.push((AlignedBuf::copy_of(&order.to_frame()), uses_reserve));
     }
 
     pub(super) fn query_leader(&mut self, group: GroupId) {

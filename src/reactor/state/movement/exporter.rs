@@ -11,9 +11,8 @@
 //! the pace: one piece for each request. What it has been sent is remembered only in this leader's memory, so with
 //! another leader the import restarts.
 //!
-//! Clients of both groups are served meanwhile, and every piece goes through a log. So slots are
-//! copied at a `congestion` that those clients can bear, and new owners take `export_queue`. Only a frozen slot
-//! waits for nothing.
+//! Clients of both groups are served meanwhile, and every piece goes through a log. So the copy rate is limited
+//! (`congestion`), and destination groups are served in order (`export_queue`). A frozen slot is exempt from both.
 //!
 //! Each request says how much capacity (room) the new owner has reserved, and it is told if it needs more. A round
 //! begins when there is room for what the slot has grown by: the rest replaces what has arrived. The slot is frozen
@@ -354,7 +353,7 @@ impl SlotExporter {
         self.small_chunk_counter.slots_max(EXPORTS_MAX).saturating_sub(active)
     }
 
-    /// Whether the destination `destination` is fetching `slot` or is queued for it, so that it needs no offer.
+    /// Whether the group `destination` is fetching `slot` or is queued for it, so that it needs no offer.
     pub(super) fn is_requested(&self, destination: GroupId, slot: Slot, now: Time) -> bool {
         let is_active =
             |it: &Export| it.destination == destination && now < it.used_at + IDLE_AFTER;

@@ -203,15 +203,8 @@ impl SlotImporter {
             fetch.reset_backoff();
             let source = self.sources.entry(fetch.from).or_default();
             source.record_message(now);
-            advance_fetch(
-                fetch,
-                source,
-                view,
-                (slot, arrival),
-                &mut ImportBudget::default(),
-                now,
-                effects,
-            );
+            let no_budget = &mut ImportBudget::default();
+            advance_fetch(fetch, source, view, (slot, arrival), no_budget, now, effects);
         }
     }
 

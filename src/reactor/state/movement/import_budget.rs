@@ -32,17 +32,12 @@ pub(crate) struct ImportBudget {
 impl ImportBudget {
     /// Creates the capacity from `memory_bytes`, the unused bytes that every member has reserved, and `segment`, the
     /// size of a log segment or 0 if no disk space may be reserved.
-    pub(crate) const fn new(memory_bytes: u64, segment: u64) -> Self {
+    pub(crate) fn new(memory_bytes: u64, segment: u64) -> Self {
         let log_bytes = segment / IMPORT_LOG_SPACE_DIVISOR;
-        let first = log_bytes / CONCURRENT_SLOTS;
-        let first = if first > INITIAL_RESERVATION_MAX { INITIAL_RESERVATION_MAX } else { first };
-        let first = if first < INITIAL_RESERVATION_MIN { INITIAL_RESERVATION_MIN } else { first };
-        Self {
-            memory_bytes,
-            log_bytes,
-            log_bytes_per_slot: log_bytes / PER_SLOT_LOG_DIVISOR,
-            initial_bytes: first,
-        }
+        let log_bytes_per_slot = log_bytes / PER_SLOT_LOG_DIVISOR;
+        let initial_bytes =
+            (log_bytes / CONCURRENT_SLOTS).clamp(INITIAL_RESERVATION_MIN, INITIAL_RESERVATION_MAX);
+        Self { memory_bytes, log_bytes, log_bytes_per_slot, initial_bytes }
     }
 
     pub(super) const fn initial_bytes(&self) -> u64 {
@@ -86,10 +81,8 @@ mod tests {
         let mut budget = ImportBudget::new(1_000, 800);
         assert!(budget.reserve(500), "it takes half of the log's at most");
         budget.deduct_log(400);
-        assert_eq!(
-            budget,
-            ImportBudget { memory_bytes: 500, log_bytes: 0, ..ImportBudget::new(1_000, 800) }
-        );
+        let initial = ImportBudget::new(1_000, 800);
+        assert_eq!(budget, ImportBudget { memory_bytes: 500, log_bytes: 0, ..initial });
         assert!(!ImportBudget::new(1_000, 0).reserve(1), "the disk is full");
     }
 }

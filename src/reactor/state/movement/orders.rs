@@ -182,12 +182,8 @@ impl ApplyTarget<'_> {
                 if is_meta {
                     self.shard_master.recover(self.machine, lost_groups);
                 } else {
-                    self.slots.set_halt(MigrationHalt {
-                        round: 0,
-                        index,
-                        may_lack_data: true,
-                        lost_groups,
-                    });
+                    let halt = MigrationHalt { round: 0, index, may_lack_data: true, lost_groups };
+                    self.slots.set_halt(halt);
                     self.store_slot_state();
                 }
             }
@@ -329,12 +325,8 @@ impl ApplyTarget<'_> {
     }
 
     fn check_epoch(&self, ordered: u64) -> Result<(), ControlError> {
-        let present = self.slots.epoch();
-        if self.slots.is_epoch_open(ordered) {
-            Ok(())
-        } else {
-            Err(ControlError::EpochMismatch { ordered, present })
-        }
+        let mismatch = ControlError::EpochMismatch { ordered, present: self.slots.epoch() };
+        if self.slots.is_epoch_open(ordered) { Ok(()) } else { Err(mismatch) }
     }
 
     fn check_leaving(&self, epoch: u64, slot: Slot) -> Result<(), ControlError> {

@@ -123,7 +123,7 @@ impl GroupSlots {
         self.halt.as_ref()
     }
 
-    /// Whether the slot assignment `assignment` was made for the group's current halt.
+    /// Whether `assignment` was made for the group's current halt.
     pub(super) fn is_halted_for(&self, assignment: &SlotAssignment) -> bool {
         self.halt.as_ref().is_some_and(|halt| {
             (halt.round, halt.index) == (assignment.round, assignment.halt_index)

@@ -49,7 +49,7 @@ pub(crate) struct Snapshots {
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
-    installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
+    pub installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
     /// The groups whose received chunks wait to be restored, each once, served in turn.
     pub restore_queue: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
@@ -87,15 +87,6 @@ impl Snapshots {
 
     pub(crate) fn finished_count(&self) -> u64 {
         self.finished_count
-    }
-
-    pub(crate) fn queue_install(
-        &mut self,
-        group: GroupId,
-        meta: SnapshotMeta,
-        install: PendingInstall,
-    ) {
-        self.installs.push_back((group, meta, install));
     }
 
     /// Whether a snapshot of `group` is being written, or queued for that.
@@ -143,15 +134,6 @@ impl Snapshots {
         self.outgoing.measure_image_costs(now, state, pages, costs);
     }
 
-    pub(crate) fn is_writing_any(&self) -> bool {
-        self.write_job.is_some()
-    }
-
-    /// The received state that has waited longest to be written.
-    pub(crate) fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, PendingInstall)> {
-        self.installs.pop_front()
-    }
-
     pub(crate) fn set_throttle(&mut self, throttle: SnapshotThrottle) {
         self.write_job.iter_mut().for_each(|job| job.throttle = Some(throttle));
     }
@@ -174,14 +156,8 @@ impl Snapshots {
         let offset = job.offset;
         job.offset += bytes.len() as u64;
         job.at_end = last;
-        effects.snapshot_writes.push(SnapshotWrite {
-            snapshot: job.number,
-            group: job.group,
-            index: job.stream.meta.index,
-            offset,
-            bytes,
-            last,
-        });
+        let (snapshot, group, index) = (job.number, job.group, job.stream.meta.index);
+        effects.snapshot_writes.push(SnapshotWrite { snapshot, group, index, offset, bytes, last });
     }
 
     /// Records that a chunk was written. Returns the snapshot once it is whole and durable.

@@ -124,13 +124,8 @@ impl Transfer {
         if self.sent_count == self.chunks.len() {
             let (bytes, is_last) = self.stream.next_chunk_within(link.chunk_bytes_max);
             let in_flight_bytes = link.unacked_bytes + bytes.len() as u64;
-            let chunk = UnackedChunk {
-                offset: self.produced_bytes,
-                bytes,
-                is_last,
-                sent_at: now,
-                in_flight_bytes,
-            };
+            let offset = self.produced_bytes;
+            let chunk = UnackedChunk { offset, bytes, is_last, sent_at: now, in_flight_bytes };
             self.produced_bytes = chunk.end();
             self.is_stream_done = is_last;
             self.chunks.push_back(chunk);
@@ -321,15 +316,11 @@ impl OutgoingSnapshots {
     pub(crate) fn handle_ack(
         &mut self,
         now: Time,
-        (group, from): (GroupId, NodeId),
+        key @ (_, from): (GroupId, NodeId),
         ack: ChunkAck,
     ) -> TransferProgress {
-        let Some(transfer) = self.in_flight.get_mut(&(group, from)) else {
-            return TransferProgress::Continues;
-        };
-        if transfer.id != ack.transfer {
-            return TransferProgress::Continues;
-        }
+        let transfer = self.in_flight.get_mut(&key).filter(|it| it.id == ack.transfer);
+        let Some(transfer) = transfer else { return TransferProgress::Continues };
         let window = self.windows.get_mut(&from).expect("a transfer has a window");
         let progress = if ack.failed {
             TransferProgress::Failed
@@ -337,10 +328,10 @@ impl OutgoingSnapshots {
             transfer.handle_ack(ack.next_offset, now, window)
         };
         if progress == TransferProgress::Finished {
-            self.aborted_transfers.remove(&(group, from));
+            self.aborted_transfers.remove(&key);
         }
         if progress != TransferProgress::Continues {
-            self.end_transfer(|key, _| *key == (group, from));
+            self.end_transfer(|other, _| *other == key);
         }
         progress
     }

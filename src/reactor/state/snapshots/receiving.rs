@@ -9,6 +9,7 @@ use super::stream::Loader;
 use crate::messages::chunk::Chunk;
 
 /// A snapshot being received from a leader. The transfer ends with that leader's term.
+#[derive(Default)]
 pub(crate) struct SnapshotReceiver {
     pub sender: TransferId,
     /// The index and term of the last entry that the sender says the snapshot covers.
@@ -29,7 +30,7 @@ pub(crate) struct SnapshotReceiver {
 
 /// Identifies one transfer. A leader is one process throughout its term, and numbers its transfers
 /// in ascending order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TransferId {
     pub node: NodeId,
     pub term: Term,
@@ -47,16 +48,7 @@ pub(crate) enum ChunkResult {
 
 impl SnapshotReceiver {
     pub(crate) fn new(sender: TransferId, last_entry: (Index, Term)) -> Self {
-        Self {
-            sender,
-            last_entry,
-            queued_chunks: VecDeque::new(),
-            loader: Loader::default(),
-            restored_bytes: 0,
-            next_offset: 0,
-            has_last_chunk: false,
-            state_bytes: 0,
-        }
+        Self { sender, last_entry, ..Self::default() }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {

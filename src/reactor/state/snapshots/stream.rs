@@ -59,13 +59,12 @@ impl SnapshotStream {
     ) -> Self {
         let writer =
             SnapshotWriter::new(&build_header(identity, group, &meta, lane_positions.as_ref()));
-        let retained_bytes_max = machine.bytes();
         Self {
             meta,
             lane_positions,
             writer,
             contents: machine.snapshot(),
-            retained_bytes_max,
+            retained_bytes_max: machine.bytes(),
             is_header_sent: false,
             split_chunk: None,
         }

@@ -57,11 +57,6 @@ impl LogRetention {
         self.lagging_followers.insert((group, to), from);
         self.has_new_laggard = true;
     }
-
-    /// The bytes of applied entries in memory.
-    pub(crate) fn applied_bytes(&self) -> u64 {
-        self.cached_entries.bytes()
-    }
 }
 
 /// How much of one replica's log and state is on the disk.
@@ -80,12 +75,8 @@ pub(crate) struct DurableProgress {
 impl DurableProgress {
     /// Creates the durable positions for a freshly recovered `raft`, whose whole log is on disk.
     pub(crate) fn new(raft: &Raft) -> Self {
-        Self {
-            snapshot_index: raft.applied_index(),
-            index: raft.last_index(),
-            withheld_upto: Index::ZERO,
-            replay_instructions: 0,
-        }
+        let (snapshot_index, index) = (raft.applied_index(), raft.last_index());
+        Self { snapshot_index, index, withheld_upto: Index::ZERO, replay_instructions: 0 }
     }
 
     /// Records that a received snapshot up to `index` has replaced the state.

@@ -130,8 +130,7 @@ impl Persistence {
     /// Stages the records that a Raft step wants durable, and the actions that wait for them.
     /// Empties those parts of `output`.
     pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output, role: StagingRole) {
-        if let Some(hard_state) = output.hard_state.take() {
-            let raft::HardState { term, vote } = hard_state;
+        if let Some(raft::HardState { term, vote }) = output.hard_state.take() {
             self.log.stage_hard_state(group, wal::HardStateRecord { term, vote });
         }
         let (mut last, before) = (None, self.log.staged_bytes());
@@ -293,9 +292,8 @@ impl Persistence {
 
     fn request_segments(&mut self, now: Time, effects: &mut Effects) {
         self.space_reserve.segments_to_create(&mut self.log, now, &mut self.wanted_segments);
-        effects
-            .prepare_segments
-            .extend(self.wanted_segments.drain(..).map(|segment| PrepareSegment { segment }));
+        let requests = self.wanted_segments.drain(..).map(|segment| PrepareSegment { segment });
+        effects.prepare_segments.extend(requests);
     }
 
     /// Marks the segment that the log waits for as urgent, and records the wait.
@@ -322,8 +320,7 @@ impl Persistence {
 
     fn release_until(&mut self, durable: BatchNumber) -> Vec<DeferredAction> {
         let mut ready = Vec::new();
-        while self.issued_actions.front().is_some_and(|(batch, _)| *batch <= durable) {
-            let (_, mut releases) = self.issued_actions.pop_front().expect("looked at above");
+        while let Some((_, mut releases)) = self.issued_actions.pop_front_if(|it| it.0 <= durable) {
             if ready.is_empty() {
                 ready = releases;
             } else {

@@ -65,8 +65,7 @@ impl DiskStall {
 
     /// Returns when the write in flight must be checked next.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.pending
-            .filter(|_| !self.is_active())
-            .map(|(_, stalls_at)| stalls_at.min(self.check_at))
+        let (_, stalls_at) = self.pending.filter(|_| !self.is_active())?;
+        Some(stalls_at.min(self.check_at))
     }
 }

@@ -44,15 +44,6 @@ impl GroupTime {
     pub(crate) fn eviction_floor(&self, now: Time) -> Option<u64> {
         (now < self.client_pause.until).then_some(self.client_pause.data_bytes)
     }
-
-    /// Records that a read has found an expired key, and waits for an entry to remove it.
-    pub(crate) fn await_expiry(&mut self) {
-        self.expirer.is_awaited = true;
-    }
-
-    pub(crate) fn is_expiry_awaited(&self) -> bool {
-        self.expirer.is_awaited
-    }
 }
 
 /// A leader's schedule of the entries that let keys expire.

@@ -34,11 +34,8 @@ fn release_times(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64
 }
 
 fn request_delays(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
-    release_times(cpu_wait, 0, requests)
-        .iter()
-        .zip(requests)
-        .map(|(released, it)| released - it.0)
-        .collect()
+    let times = release_times(cpu_wait, 0, requests);
+    times.iter().zip(requests).map(|(released, it)| released - it.0).collect()
 }
 
 #[test]
@@ -98,9 +95,7 @@ fn whatever_clients_do_no_request_waits_for_more_than_a_period() {
         };
         let requests: Vec<_> = (0..1_000).map(request).collect();
         let longest = request_delays(Micros(u64::MAX), &requests).into_iter().max();
-        assert!(
-            longest.is_some_and(|it| it > 0 && it <= BATCH_PERIOD_MAX.0),
-            "seed {seed}: {longest:?}"
-        );
+        let is_bounded = longest.is_some_and(|it| it > 0 && it <= BATCH_PERIOD_MAX.0);
+        assert!(is_bounded, "seed {seed}: {longest:?}");
     }
 }

@@ -31,9 +31,7 @@ impl TestGroup {
         let (Index(last), ..) = self.machine.applied();
         self.machine.begin_entry(Index(last + 1), Term(1), WallTime(0));
         let before = (self.machine.state_hash(), self.slots.clone());
-        let mut frame = Vec::new();
-        order.encode(&mut frame);
-        let frame = AlignedBuf::copy_of(&frame);
+        let frame = AlignedBuf::copy_of(&order.to_frame());
         let frame = scan_trusted(&frame).expect("of our own making");
         let Self { machine, slots, map } = self;
         let shard_master = &mut MasterState::default();

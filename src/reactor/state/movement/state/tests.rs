@@ -47,10 +47,8 @@ fn malformed_bytes_are_rejected() {
     assert_eq!(with_byte(20, 4), Err(StateError::WrongLength(good.len())));
     assert_eq!(with_byte(HEADER_BYTES_V1, 3), Err(StateError::BadRange { first: 3, last: 2 }));
     assert_eq!(with_byte(HEADER_BYTES_V1 + 8, 2), Err(StateError::BadRange { first: 2, last: 9 }));
-    assert_eq!(
-        with_byte(HEADER_BYTES_V1 + 11, 64),
-        Err(StateError::BadRange { first: 9, last: 16_393 })
-    );
+    let past_last_slot = with_byte(HEADER_BYTES_V1 + 11, 64);
+    assert_eq!(past_last_slot, Err(StateError::BadRange { first: 9, last: 16_393 }));
 }
 
 #[test]

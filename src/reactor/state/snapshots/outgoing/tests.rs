@@ -115,10 +115,8 @@ fn acknowledgements_of_other_transfers_are_ignored() {
     let failed = ChunkAck { transfer: 9, next_offset: 0, failed: true };
     assert_eq!(outgoing.handle_ack(Time(1), FOLLOWER, failed), TransferProgress::Continues);
     let more_than_there_is = ChunkAck { transfer: 1, next_offset: u64::MAX, failed: false };
-    assert_eq!(
-        outgoing.handle_ack(Time(1), FOLLOWER, more_than_there_is),
-        TransferProgress::Continues
-    );
+    let progress = outgoing.handle_ack(Time(1), FOLLOWER, more_than_there_is);
+    assert_eq!(progress, TransferProgress::Continues);
     assert!(outgoing.contains(GROUP, NodeId(2)));
     assert_eq!(outgoing.in_flight[&FOLLOWER].acked_at, Time(0));
 }

@@ -42,12 +42,8 @@ impl Model {
         } else {
             (vec![], vec![slot_run(0, 0, group_id(to))])
         };
-        self.hosts[at].apply(&Order::Adopt {
-            epoch: epoch as u64,
-            created_epoch: 1,
-            owned_slots,
-            lost_slots,
-        });
+        let epoch = epoch as u64;
+        self.hosts[at].apply(&Order::Adopt { epoch, created_epoch: 1, owned_slots, lost_slots });
     }
 
     /// Freezes the slot if it is leaving, exports it, and asks whether the destination has taken it over.
@@ -75,11 +71,8 @@ impl Model {
             SentMessage::Chunk { to, epoch, ref bytes, import_id } => {
                 let destination = &mut self.hosts[to.0 as usize - 1];
                 if destination.apply(&Order::Piece { epoch, bytes }) {
-                    self.serve_count += u32::from(destination.apply(&Order::Serve {
-                        epoch,
-                        slot,
-                        transfer: import_id,
-                    }));
+                    let serve = Order::Serve { epoch, slot, transfer: import_id };
+                    self.serve_count += u32::from(destination.apply(&serve));
                 }
             }
             SentMessage::Verdict { to, handover: of, verdict } => {
