@@ -66,12 +66,8 @@ impl Disk {
             self.base = covered;
         }
         let entries = self.log.iter().filter(|entry| entry.index > covered.1).cloned().collect();
-        Stored {
-            hard_state: self.hard_state,
-            snapshot: self.snapshot.clone(),
-            entries,
-            doubt: self.doubt,
-        }
+        let snapshot = self.snapshot.clone();
+        Stored { hard_state: self.hard_state, snapshot, entries, doubt: self.doubt }
     }
 
     /// The last entry of the log.

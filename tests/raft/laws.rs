@@ -289,10 +289,8 @@ impl Laws {
     fn check_log_matching(&mut self, id: NodeId, raft: &Raft, entries: &[Entry]) {
         for entry in entries {
             let previous = raft.term_at(entry.index.previous()).expect("before a new entry");
-            let known = self
-                .entries
-                .entry((entry.index, entry.term))
-                .or_insert_with(|| (previous, entry.clone()));
+            let place = (entry.index, entry.term);
+            let known = self.entries.entry(place).or_insert_with(|| (previous, entry.clone()));
             assert_eq!(known, &(previous, entry.clone()), "{id}: logs differ");
         }
     }

@@ -53,11 +53,8 @@ fn a_disk_that_has_gone_back_commits_nothing_of_its_own_and_reports_its_loss_onc
         let MessageBody::Append { entries, .. } = append((0, 0), &[1, 1, 1], 0) else {
             unreachable!()
         };
-        let stored = Stored {
-            entries,
-            doubt: None,
-            ..Stored::blank(Configuration::new((1..=3).map(NodeId)))
-        };
+        let blank = Stored::blank(Configuration::new((1..=3).map(NodeId)));
+        let stored = Stored { entries, doubt: None, ..blank };
         let mut config = RaftConfig::new(GroupId(1), NodeId(1));
         config.incarnation = Some(Incarnation(7));
         let (mut raft, mut output) = (Raft::new(Time(0), config, stored), Output::default());
@@ -67,9 +64,7 @@ fn a_disk_that_has_gone_back_commits_nothing_of_its_own_and_reports_its_loss_onc
             raft.step(Time(1), Input::Message(message), &mut output);
         }
         assert_eq!(raft.commit_index(), Index::ZERO);
-        assert_eq!(
-            [raft.take_noticed_loss(), raft.take_noticed_loss()],
-            [Some(Doubt::Votes), None]
-        );
+        let reports = [raft.take_noticed_loss(), raft.take_noticed_loss()];
+        assert_eq!(reports, [Some(Doubt::Votes), None]);
     }
 }

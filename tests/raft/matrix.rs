@@ -101,7 +101,7 @@ impl Case {
             let (leader, to) = (self.leader(), NodeId(id));
             let at = self.group.at(leader);
             _ = self.group.world.transfer(at, to);
-            (0..30).for_each(|_| self.moment());
+            self.pass(30);
         }
         panic!("{id} does not lead: {:#?}", self.group.world.states());
     }
@@ -254,9 +254,7 @@ fn logs_that_diverged_over_several_terms_come_to_agree() {
             case.led_by(id);
             case.cut_off(&[id]);
             case.propose(id, id);
-            case.until("another leader", move |group| {
-                leader_of(group).is_some_and(|leader| leader != id)
-            });
+            case.until("another leader", |group| leader_of(group).is_some_and(|it| it != id));
             case.heal();
         }
         case.all_agree(&[1, 2, 3, 4, 5]);

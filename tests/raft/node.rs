@@ -169,9 +169,7 @@ pub(crate) fn set_option(config: &mut RaftConfig, name: &str, value: &str) {
         "apply-bytes" => config.apply_bytes_max = number(),
         "preferred" => config.preferred_leader = Some(notation::node(value)),
         "shared-detector" => config.shared_detector = value == "on",
-        "lease-drift" => {
-            config.lease = Some(Lease { drift_percent: number() as u64 });
-        }
+        "lease-drift" => config.lease = Some(Lease { drift_percent: number() as u64 }),
         _ => panic!("unknown option {name}"),
     }
 }

@@ -89,9 +89,9 @@ impl Storm {
             Event::Submit => self.submit(at),
             Event::Read => self.read(at),
             Event::Detect => self.detect(at),
-            Event::Snapshot => self.snapshot(at),
+            Event::Snapshot => self.world.compact(at, self.random.u64(0..self.climate.trailing)),
             Event::SnapshotMoves => self.move_snapshot(),
-            Event::Evict => self.evict(at),
+            Event::Evict => self.world.evict(at, self.random.u64(0..self.climate.trailing)),
             Event::EntriesRead => self.read_entries(),
             Event::Reset => self.reset(at),
             Event::Crash => self.crash(at),
@@ -204,27 +204,11 @@ impl Storm {
         let leads = |node: &Node| node.raft.as_ref().is_some_and(|r| r.role() == RoleKind::Leader);
         let leaders = (0..self.world.nodes.len()).filter(|&at| leads(&self.world.nodes[at]));
         let leaders: Vec<usize> = leaders.collect();
-        if self.random.bool() && !leaders.is_empty() {
-            let leader = leaders[self.random.usize(0..leaders.len())];
-            return self.read_at(leader);
-        }
-        self.read_at(at);
-    }
-
-    fn read_at(&mut self, at: usize) {
+        let prefers_leader = self.random.bool() && !leaders.is_empty();
+        let at = if prefers_leader { leaders[self.random.usize(0..leaders.len())] } else { at };
         self.next_context += 1;
         let refused = self.world.read(at, self.next_context).is_none_or(|result| result.is_err());
         self.count(if refused { "reads refused" } else { "reads" });
-    }
-
-    fn snapshot(&mut self, at: usize) {
-        let trailing = self.random.u64(0..self.climate.trailing);
-        self.world.compact(at, trailing);
-    }
-
-    fn evict(&mut self, at: usize) {
-        let keep = self.random.u64(0..self.climate.trailing);
-        self.world.evict(at, keep);
     }
 
     /// A disk answers: in pieces of any size, and now and then that it has lost what is wanted.
@@ -256,11 +240,7 @@ impl Storm {
             return;
         }
         let (a, b) = (self.world.nodes[at].id, self.world.nodes[other].id);
-        let between = |message: &Message| {
-            let ends = (message.from, message.to);
-            ends == (a, b) || ends == (b, a)
-        };
-        self.world.in_flight.retain(|message| !between(message));
+        self.world.in_flight.retain(|it| ![(a, b), (b, a)].contains(&(it.from, it.to)));
         if self.world.reports_links {
             self.world.step(at, Input::PeerReset { peer: b });
             self.world.step(other, Input::PeerReset { peer: a });

@@ -15,8 +15,7 @@ const ROUNDS: usize = 5_000;
 
 /// Three nodes with a group and some keys in it, and a client; each node has a snapshot.
 fn started(seed: u64) -> (Cluster, Client, String) {
-    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
-    cluster.await_led(ROUNDS, 1);
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed).led_within(ROUNDS, 1);
     let (mut client, key) = Client::with_key(&mut cluster, G1);
     client.append_times(&mut cluster, &key, 10, b"x");
     // More than is worth writing again: with no segment to spare, each takes a snapshot at once.
@@ -161,8 +160,7 @@ fn a_leader_with_another_state_stops_leading() {
 fn two_that_differ_wait_for_the_third() {
     let (mut cluster, _, _) = started(5);
     let leader = cluster.leader(G1).expect("started");
-    let others = cluster.others(leader);
-    let [victim, absent] = others[..] else { panic!("three nodes") };
+    let [victim, absent] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.crash(absent);
     damage(&mut cluster, victim);
     cluster.run_until(ROUNDS, |cluster| divergences(cluster).iter().all(|&found| found > 0));

@@ -43,8 +43,7 @@ fn rows(client: &mut Client, cluster: &mut Cluster, parts: &[Part<'_>]) -> Vec<A
         told.push(reply.answers.into_iter().map(|(row, _)| row).collect::<Vec<_>>());
         let leader = cluster.leader(client.group).expect("it answered");
         cluster.crash(leader);
-        cluster
-            .run_until(10_000, |cluster| cluster.leader(G1).is_some_and(|other| other != leader));
+        cluster.run_until(10_000, |it| it.leader(G1).is_some_and(|other| other != leader));
         cluster.start(leader);
     }
     assert_eq!(told[0], told[1]);
@@ -61,32 +60,26 @@ fn a_batch_happens_whole_or_not_at_all_and_a_retry_says_the_same() {
     let statuses = |rows: &[Answer]| rows.iter().map(|row| row.status).collect::<Vec<_>>();
     let one = 1_i64.to_le_bytes();
 
-    let done = rows(
-        &mut client,
-        &mut cluster,
-        &[
-            (Compare, &sum, b""),
-            (Increment, &sum, &one),
-            (Append, &text, b"ab"),
-            (Compare, &sum, b"1"),
-            (Delete, &absent, b""),
-        ],
-    );
+    let parts: &[Part<'_>] = &[
+        (Compare, &sum, b""),
+        (Increment, &sum, &one),
+        (Append, &text, b"ab"),
+        (Compare, &sum, b"1"),
+        (Delete, &absent, b""),
+    ];
+    let done = rows(&mut client, &mut cluster, parts);
     assert_eq!(statuses(&done), [[Status::Ok; 4].as_slice(), &[Status::NotFound]].concat());
     assert_eq!(done.iter().map(|row| row.number).collect::<Vec<_>>(), [0, 1, 2, 0, 0]);
     for pair in done.windows(2) {
         assert_eq!((pair[1].index, pair[1].position), (pair[0].index, pair[0].position + 1));
     }
-    let failed = rows(
-        &mut client,
-        &mut cluster,
-        &[
-            (Put, &text, b"cd"),
-            (Increment, &sum, &one),
-            (Compare, &text, b"ab"),
-            (Delete, &sum, b""),
-        ],
-    );
+    let parts: &[Part<'_>] = &[
+        (Put, &text, b"cd"),
+        (Increment, &sum, &one),
+        (Compare, &text, b"ab"),
+        (Delete, &sum, b""),
+    ];
+    let failed = rows(&mut client, &mut cluster, parts);
     let expected = [Status::Aborted, Status::Aborted, Status::CompareFailed, Status::Aborted];
     assert_eq!(statuses(&failed), expected);
     assert_eq!(client.get(&mut cluster, &sum), Some(b"1".to_vec()));

@@ -1,14 +1,24 @@
 //! Backups of reactors under faults. Every cut is checked against what the clients saw.
 
 mod clients;
-mod world;
+pub(crate) mod world;
 
-use sunstar::base::{GroupId, Micros};
+use sunstar::base::{Index, Micros};
 use sunstar::wire::backup::{BackupStep, SNAPSHOT_LIFETIME};
 use sunstar_backup::{BackupError, BackupIo, Replica, Request};
 
 use self::world::World;
-use super::cluster::seeds;
+use super::cluster::{G1, seeds};
+
+fn first_leader(world: &World) -> Replica {
+    Replica { group: G1, node: world.cluster.leader(G1).expect("settled") }
+}
+
+/// Runs `rounds` rounds and returns the index at which `replica` answers a read.
+fn index_after(world: &mut World, replica: Replica, rounds: usize) -> Index {
+    world.run(rounds);
+    world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
+}
 
 /// Takes cuts amid faults and changes of the map, and one more after the faults.
 fn storm(mut world: World) -> Result<(), String> {
@@ -69,12 +79,8 @@ fn a_pause_is_renewed_once_late_pins_have_outlasted_two() {
     let mut backup = world.open_backup();
     assert_eq!([(); 3].map(|()| backup.add_point(&mut world).is_ok()), [false, false, true]);
     assert_eq!(world.check_cuts(), Ok(()));
-    let group = GroupId(1);
-    let replica = Replica { group, node: world.cluster.leader(group).expect("settled") };
-    let [before, after] = [0, 100].map(|rounds| {
-        world.run(rounds);
-        world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
-    });
+    let replica = first_leader(&world);
+    let [before, after] = [0, 100].map(|rounds| index_after(&mut world, replica, rounds));
     assert!(after > before, "the pause ends with the cut");
 }
 
@@ -90,23 +96,16 @@ fn a_value_that_does_not_match_its_hash_ends_the_backup() {
 #[test]
 fn pauses_and_images_of_abandoned_backups_end_by_themselves() {
     let mut world = World::new(2);
-    let group = GroupId(1);
-    let replica = Replica { group, node: world.cluster.leader(group).expect("settled") };
+    let replica = first_leader(&world);
     let pin = |world: &mut World, backup| {
         let step = BackupStep::PinSnapshot { proposal_pause: Micros(u64::MAX) };
         world.exchange(&[(replica, Request::Backup(backup, step))])[0].is_ok()
     };
-    assert_eq!(
-        [1, 2, 3, 4, 5].map(|backup| pin(&mut world, backup)),
-        [true, true, true, true, false]
-    );
-    let applied = |world: &mut World, rounds| {
-        world.run(rounds);
-        world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
-    };
-    let paused = applied(&mut world, 0);
-    assert_eq!(applied(&mut world, 500), paused);
-    assert!(applied(&mut world, 600) > paused);
+    let accepted = [1, 2, 3, 4, 5].map(|backup| pin(&mut world, backup));
+    assert_eq!(accepted, [true, true, true, true, false]);
+    let paused = index_after(&mut world, replica, 0);
+    assert_eq!(index_after(&mut world, replica, 500), paused);
+    assert!(index_after(&mut world, replica, 600) > paused);
     world.cluster.now = world.cluster.now + SNAPSHOT_LIFETIME;
     world.run(1);
     assert!(pin(&mut world, 5));

@@ -20,8 +20,7 @@ fn started(nodes: u64, seed: u64) -> Cluster {
 
 /// The slots that a group serves by now, by what its leader says.
 fn served(cluster: &Cluster, group: GroupId) -> SlotSet {
-    let leader = cluster.leader(group).filter(|&node| cluster.is_up(node));
-    let served = leader.and_then(|node| cluster.reactor(node).served_slots(group));
+    let served = cluster.leader(group).and_then(|node| cluster.reactor(node).served_slots(group));
     served.cloned().unwrap_or_default()
 }
 
@@ -110,9 +109,7 @@ fn a_group_is_born_while_one_node_is_down_and_not_while_two_are() {
     let answer = cluster.govern(leader, &JOIN).expect("answered");
     let refused = answer.expect_err("a group on both has no majority");
     assert!(refused.reason == GroupError::NodeDown, "{refused:?}");
-    for node in &away[..2] {
-        cluster.start(*node);
-    }
+    cluster.start_each([away[0], away[1]]);
     cluster.run_until(5_000, |cluster| {
         let founders = cluster.map_of(leader).group(G2).expect("listed").founders.clone();
         cluster.holders(G2) == founders && cluster.is_settled()

@@ -57,15 +57,10 @@ impl BitRot {
 
     /// Flips it.
     pub(crate) fn apply(&self, disk: &mut Disk) {
-        let byte = match self.place {
-            Target::Segment(segment, at) => {
-                &mut disk.log.files.get_mut(&segment).expect("chosen")[at]
-            }
-            Target::Snapshot(group, at) => {
-                &mut disk.snapshots.get_mut(&group).expect("chosen").1[at]
-            }
-        };
-        *byte ^= self.mask;
+        match self.place {
+            Target::Segment(segment, at) => disk.segment_mut(segment)[at] ^= self.mask,
+            Target::Snapshot(group, at) => disk.snapshot_mut(group)[at] ^= self.mask,
+        }
     }
 }
 
@@ -78,7 +73,7 @@ fn byte_of(
     Some((segment, offset(batch) + random.usize(0..length(batch))))
 }
 
-fn offset(batch: &BatchView) -> usize {
+pub(crate) fn offset(batch: &BatchView) -> usize {
     usize::try_from(batch.offset).expect("within a segment")
 }
 

@@ -20,9 +20,7 @@ fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
         }
         client.put(&mut cluster, &key, &vec![number; 256 << 10]);
     }
-    let replica = |cluster: &Cluster, node| {
-        cluster.replicas(node).into_iter().find(|it| it.group == group).expect("it has one")
-    };
+    let replica = |cluster: &Cluster, node| cluster.replica(node, group).expect("it has one");
     let goal = replica(&cluster, leader).commit_index;
     cluster.start(node);
     let replay = cluster.reactor(node).replay_progress();

@@ -1,6 +1,6 @@
 //! A client that sends one batch at a time, by hand.
 
-use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, SessionId, Slot};
+use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, SessionId};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, RequestBuilder, Status, encode_open_session,
     parse_reply,
@@ -27,25 +27,21 @@ pub(crate) struct Client {
     pub(crate) session: SessionId,
     pub(crate) sequence: u64,
     requests: u64,
-    connections: u64,
     number: u64,
 }
 
 impl Client {
     /// Opens a session in `group`.
     pub(crate) fn open(cluster: &mut Cluster, number: u64, group: GroupId) -> Self {
-        let session = SessionId(0);
-        let mut client = Self { group, session, sequence: 0, requests: 0, connections: 0, number };
-        let reply = client.until_applied(cluster, |request, out| {
-            encode_open_session(request, group, out);
-        });
-        client.session = reply.session;
+        let mut client = Self::reader(number, group);
+        let open = |request, out: &mut Vec<u8>| encode_open_session(request, group, out);
+        client.session = client.until_applied(cluster, open).session;
         client
     }
 
     /// A client that only reads.
     pub(crate) fn reader(number: u64, group: GroupId) -> Self {
-        Self { group, session: SessionId(0), sequence: 0, requests: 0, connections: 0, number }
+        Self { group, session: SessionId(0), sequence: 0, requests: 0, number }
     }
 
     /// One write, retried until a leader has applied it.
@@ -59,8 +55,7 @@ impl Client {
         for _ in 0..10 {
             self.sequence += 1;
             let frame = self.frame(kind, key, value);
-            let (answer, _) =
-                self.until_applied(cluster, |request, out| frame(request, out)).answers[0];
+            let (answer, _) = self.until_applied(cluster, frame).answers[0];
             // Otherwise it was put off, until there is memory for it.
             if answer.status != Status::WindowExceeded {
                 return answer;
@@ -180,7 +175,7 @@ impl Client {
         self.requests += 1;
         let mut bytes = Vec::new();
         frame(self.requests, &mut bytes);
-        let connection = self.connect();
+        let connection = ConnectionId(self.number * 1_000_000 + self.requests);
         cluster.send(node, connection, bytes);
         connection
     }
@@ -198,11 +193,6 @@ impl Client {
             cluster.round();
         }
         None
-    }
-
-    fn connect(&mut self) -> ConnectionId {
-        self.connections += 1;
-        ConnectionId(self.number * 1_000_000 + self.connections)
     }
 
     pub(crate) fn until_applied(
@@ -235,7 +225,7 @@ impl Client {
 pub(crate) fn key_of(cluster: &Cluster, group: GroupId, prefix: &str) -> String {
     (0..1_000_000)
         .map(|i| format!("{prefix}-{i}"))
-        .find(|key| cluster.map().group_of(Slot::of_key(key.as_bytes())) == group)
+        .find(|key| cluster.group_of(key) == group)
         .expect("every group owns slots")
 }
 

@@ -1,11 +1,11 @@
 //! Times to live, whatever clocks do: log time counts what passes, and a wall clock never sets it.
 
-use sunstar::base::{AlignedBuf, GroupId, NodeId, PeerCore, Slot, Term};
+use sunstar::base::{AlignedBuf, NodeId, PeerCore, Slot, Term};
 use sunstar::reactor::{Input, PlacementOperation};
 use sunstar::wire::peer::{AppendHead, PeerBatchBuilder, PeerEntry};
 
 use super::client::{Client, key_of};
-use super::cluster::{Cluster, G1};
+use super::cluster::{Cluster, G1, G2};
 use super::expiry::{call, started};
 
 const ROUNDS: usize = 20_000;
@@ -69,11 +69,10 @@ fn an_outage_of_all_takes_the_time_it_took() {
             let short = key_of(&cluster, G1, "short");
             call(&mut cluster, &mut client, &["SET", &key, "v", "EX", "86400"]);
             call(&mut cluster, &mut client, &["SET", &short, "v", "EX", "600"]);
-            let ids = cluster.ids();
-            cluster.crash_each(ids.clone());
+            cluster.crash_each(cluster.ids());
             cluster.now.0 += 3_600_000_000;
             cluster.wall_ahead.insert(wrong, ahead);
-            cluster.start_each(ids);
+            cluster.start_stopped();
             cluster.await_led(ROUNDS, 1);
             assert!(client.get(&mut cluster, &key).is_some(), "{wrong}, {ahead}: a day to live");
             assert_time_passes(&mut cluster, &mut client);
@@ -106,8 +105,7 @@ fn stamps_of_an_old_leader_that_are_ahead_do_not_stop_time() {
     let (mut cluster, mut client, _) = started(18);
     let ids = cluster.ids();
     let (one, other) = (ids[0], ids[1]);
-    let replicas = cluster.replicas(one);
-    let group = replicas.iter().find(|status| status.group == G1).expect("a member");
+    let group = cluster.replica(one, G1).expect("a member");
     let (previous_index, previous_term) = (group.last_index, group.term);
     let (term, commit_index) = (Term(previous_term.0 + 10), group.commit_index);
     let ahead = 1_700_000_000_000_000 + cluster.now.0 + DAY.cast_unsigned();
@@ -189,7 +187,6 @@ fn a_correction_of_all_clocks_is_not_taken_for_an_outage_at_the_next_start() {
 /// A group that joins later begins with another log time.
 #[test]
 fn keys_keep_their_time_to_live_in_a_group_with_another_log_time() {
-    const G2: GroupId = GroupId(2);
     let move_to = |cluster: &mut Cluster, key: &str, to| {
         let slot = Slot::of_key(key.as_bytes());
         cluster.move_slot(slot, to);
@@ -208,11 +205,8 @@ fn keys_keep_their_time_to_live_in_a_group_with_another_log_time() {
         let mut other = Client::open(&mut cluster, 2, G2);
         for (after_ms, is_there) in [(2_900, true), (3_100, false)] {
             cluster.run_until(ROUNDS, |cluster| cluster.now.0 >= set_at + after_ms * 1_000);
-            assert_eq!(
-                other.get(&mut cluster, &short).is_some(),
-                is_there,
-                "{ahead}, {after_ms} ms"
-            );
+            let is_found = other.get(&mut cluster, &short).is_some();
+            assert_eq!(is_found, is_there, "{ahead}, {after_ms} ms");
         }
         move_to(&mut cluster, &key, G1);
         assert!(client.get(&mut cluster, &key).is_some(), "{ahead}: it had a day to live");

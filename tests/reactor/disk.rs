@@ -36,7 +36,7 @@ pub(super) enum Completion {
     Removal(GroupId),
     /// The shard map of an epoch is kept.
     Map(u64),
-    /// A version of the users is.
+    /// This version of the user table is stored.
     Users(u64),
 }
 
@@ -52,9 +52,16 @@ impl Disk {
 
     /// Puts those sectors of a write on the disk that `survives` names.
     pub(super) fn write(&mut self, write: &LogWrite, survives: impl Fn(usize) -> bool) {
-        let LogWrite { write_id: write, segment, offset, ref bytes } = *write;
-        self.log
-            .apply(&SegmentWrite { id: write, segment, offset, bytes: bytes.clone() }, survives);
+        let LogWrite { write_id: id, segment, offset, ref bytes } = *write;
+        self.log.apply(&SegmentWrite { id, segment, offset, bytes: bytes.clone() }, survives);
+    }
+
+    pub(crate) fn segment_mut(&mut self, segment: SegmentId) -> &mut [u8] {
+        self.log.files.get_mut(&segment).expect("the segment exists")
+    }
+
+    pub(crate) fn snapshot_mut(&mut self, group: GroupId) -> &mut [u8] {
+        &mut self.snapshots.get_mut(&group).expect("the snapshot exists").1
     }
 
     /// Parses all log segments for inspection.

@@ -18,8 +18,7 @@ fn started(seed: u64) -> Cluster {
     // No snapshot gives a segment back.
     cluster.live_segments_max = 1_000;
     cluster.restart_each(cluster.ids());
-    cluster.await_led(2_000, 1);
-    cluster
+    cluster.led_within(2_000, 1)
 }
 
 fn is_full(cluster: &Cluster, id: NodeId) -> bool {
@@ -101,9 +100,7 @@ fn a_snapshot_without_room_gets_that_of_spare_segments() {
     client.put_times(&mut cluster, &key, 3 * SEGMENT_BYTES / VALUE.len(), &VALUE);
     cluster.run_until(5_000, |cluster| snapshots(cluster) > before);
     assert!(cluster.no_room > 0 && cluster.removed_segments > 0, "there was none");
-    let none_is_full =
-        |cluster: &mut Cluster| cluster.ids().iter().all(|id| !is_full(cluster, *id));
-    cluster.run_until(NOTICED, none_is_full);
+    cluster.run_until(NOTICED, |cluster| cluster.ids().iter().all(|id| !is_full(cluster, *id)));
 }
 
 #[test]

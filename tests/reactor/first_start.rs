@@ -2,7 +2,7 @@
 //! that was always blank.
 
 use sunstar::base::NodeId;
-use sunstar::reactor::{GroupOperation, PlacementOperation};
+use sunstar::reactor::PlacementOperation;
 use sunstar::wire::client::OperationKind;
 
 use super::client::Client;
@@ -37,9 +37,8 @@ fn nobody_leads(cluster: &mut Cluster, in_doubt: &[NodeId]) {
 }
 
 fn forms(cluster: &mut Cluster, rounds: usize) {
-    cluster.run_until(rounds, |cluster| {
-        let certain = cluster.groups().iter().all(|(_, group)| group.doubt.is_none());
-        certain && cluster.leader(G1).is_some() && cluster.is_settled_and_up()
+    cluster.run_until(rounds, |it| {
+        it.is_certain() && it.leader(G1).is_some() && it.is_settled_and_up()
     });
 }
 
@@ -57,8 +56,7 @@ fn a_first_start_takes_no_election_timeout() {
 #[test]
 fn a_first_start_waits_for_the_last_member_and_says_for_whom() {
     let mut cluster = three_blank_nodes(1);
-    cluster.start(N1);
-    cluster.start(N2);
+    cluster.start_each([N1, N2]);
     nobody_leads(&mut cluster, &[N1, N2]);
     assert_eq!(cluster.brief(N1)[0].awaits, [N3]);
     // Stopped and started, they still wait.
@@ -74,13 +72,10 @@ fn after_the_first_start_any_majority_will_do() {
         let mut cluster = three_blank_nodes(seed);
         cluster.start_each([N1, N2, N3]);
         // Certain everywhere, and nothing else was written yet.
-        let certain =
-            |cluster: &mut Cluster| cluster.groups().iter().all(|(_, group)| group.doubt.is_none());
-        cluster.run_until(100, certain);
+        cluster.run_until(100, |cluster| cluster.is_certain());
         cluster.run_rounds(3);
         cluster.crash_each([N1, N2, N3]);
-        cluster.start(N2);
-        cluster.start(N3);
+        cluster.start_each([N2, N3]);
         cluster.await_leader(2_000, G1);
     }
 }
@@ -92,8 +87,7 @@ fn a_wiped_node_does_not_vote_with_one_that_has_not_met_its_old_life() {
     cluster.crash(N2);
     cluster.forget(N2);
     cluster.crash(N1);
-    cluster.start(N2);
-    cluster.start(N3);
+    cluster.start_each([N2, N3]);
     nobody_leads(&mut cluster, &[N2]);
     cluster.start(N1);
     assert_eq!(client.get(&mut cluster, &key), Some(b"kept".repeat(20)));
@@ -118,8 +112,8 @@ fn a_member_that_is_to_come(seed: u64) -> Cluster {
 fn joins(cluster: &mut Cluster) {
     cluster.join(N4, N1);
     cluster.run_until(5_000, |cluster| {
-        let members = cluster.administer(N1, G1, GroupOperation::Members {});
-        matches!(members, Some(Ok(it)) if it.voters == [N1, N2, N4] && it.outgoing.is_empty())
+        let members = cluster.members(N1, G1);
+        members.is_some_and(|it| it.voters == [N1, N2, N4] && it.outgoing.is_empty())
     });
     cluster.run_until(2_000, |cluster| cluster.is_settled());
 }

@@ -89,8 +89,8 @@ impl Door {
     }
 
     fn once_ready(mut cluster: Cluster, forward: bool, version_max: ClusterVersion) -> Self {
-        for node in cluster.ids().into_iter().filter(|_| version_max != ClusterVersion::NEWEST) {
-            cluster.step(node, Input::CapClusterVersion { version_max });
+        if version_max != ClusterVersion::NEWEST {
+            cluster.hold_version(version_max);
         }
         cluster.run_until(ROUNDS, |cluster| {
             // A further lane has no state, and so no version.
@@ -415,9 +415,7 @@ impl Door {
                 Output::ReportKeyChanges { enabled } => {
                     self.cluster.step(at, Input::TrackChanges { enabled });
                 }
-                Output::PubSub(message) => {
-                    self.cluster.step(at, Input::PubSub(message));
-                }
+                Output::PubSub(message) => self.cluster.step(at, Input::PubSub(message)),
                 Output::ToCore { core, .. } => panic!("there is no core {core}"),
             }
         }

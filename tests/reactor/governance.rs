@@ -146,8 +146,7 @@ fn a_node_that_was_away_or_missed_it_is_told_the_map() {
 fn a_node_that_is_not_reached_by_the_meta_groups_leader_is_told_the_map_by_others() {
     let mut cluster = started(3, 1, 8);
     let leader = cluster.leader(META).expect("settled");
-    let mut others = (1..=3).map(NodeId).filter(|node| *node != leader);
-    let (away, other) = (others.next().expect("three"), others.next().expect("three"));
+    let [away, other] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.crash(away);
     cluster.governed(other, &add_node(4));
     cluster.cut(leader, away);
@@ -203,17 +202,13 @@ fn a_node_stays_until_every_group_has_said_that_it_is_out() {
     cluster.governed(master, &PlacementOperation::Drain { node: NodeId(4) });
     assert_eq!(members(&cluster, master), nodes(&[5, 6, 7]));
     cluster.run_until(5_000, |cluster| cluster.holders(group) == nodes(&[5, 6, 7]));
-    for id in [5, 6] {
-        cluster.crash(NodeId(id));
-    }
+    cluster.crash_each(nodes(&[5, 6]));
     cluster.governed(master, &PlacementOperation::Drain { node: NodeId(7) });
     let remove = PlacementOperation::RemoveNode { node: NodeId(7) };
     let refused = cluster.govern(master, &remove).expect("answered").expect_err("it holds one");
     assert_eq!(refused.reason, GroupError::UnderWay, "{refused:?}");
     cluster.cuts.clear();
-    for id in [5, 6] {
-        cluster.start(NodeId(id));
-    }
+    cluster.start_each(nodes(&[5, 6]));
     cluster.run_until(20_000, |cluster| cluster.replicas(NodeId(7)).is_empty());
     cluster.governed(master, &remove);
 }
@@ -246,8 +241,7 @@ fn nothing_goes_while_another_change_is_on_its_way_through_the_log() {
     let answers = format!("{:?}", cluster.admin_answers);
     let view = view(&mut cluster, 2);
     assert_eq!((view.groups.len(), view.nodes.len()), (2, 4), "{answers}");
-    let ours = |view: &PlacementView| view.groups[1].slot_count;
-    assert_eq!(ours(&view), 0, "it has left");
+    assert_eq!(view.groups[1].slot_count, 0, "it has left");
     cluster.governed(NodeId(2), &changes[1]);
     cluster.run_until(20_000, |cluster| cluster.replicas(NodeId(1)).is_empty());
     cluster.governed(NodeId(2), &changes[3]);
@@ -431,8 +425,7 @@ fn nothing_is_left_on_a_node_that_was_replaced_while_it_was_drained() {
 fn a_leader_that_an_administrator_chose_stays() {
     let mut cluster = started(3, 2, 13);
     for _ in 0..2 {
-        let leader = cluster.leader(G1).expect("settled");
-        let node = (1..=3).map(NodeId).find(|node| *node != leader).expect("one of three");
+        let (leader, node) = cluster.leader_and_follower(G1);
         let members = cluster.administer(leader, G1, GroupOperation::Transfer { node });
         members.expect("answered").expect("accepted");
         // Longer than any other is left to lead.

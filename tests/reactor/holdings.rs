@@ -12,9 +12,7 @@ const MIB: usize = 1 << 20;
 static VALUE: [u8; MIB] = [7; MIB];
 
 fn started(nodes: u64, seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(nodes, 2, 8 * MIB, seed);
-    cluster.await_led(2_000, 2);
-    cluster
+    Cluster::new(nodes, 2, 8 * MIB, seed).led_within(2_000, 2)
 }
 
 /// Outcomes on a connection, by request.
@@ -101,14 +99,8 @@ fn a_follower_that_applies_slowly_holds_a_bounded_log() {
         let limits = Limits { slice_work: 1_000, ..Limits::STANDARD };
         cluster.reactor_mut(slow).set_limits(limits);
         let (mut door, caller) = Door::before(cluster, true, ClusterVersion::NEWEST).with_client();
-        assert_eq!(
-            door.say_within(
-                caller,
-                r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#,
-                100
-            ),
-            ":1"
-        );
+        let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#;
+        assert_eq!(door.say_within(caller, script, 100), ":1");
         let (cluster, mut most) = (&mut door.cluster, 0);
         for _ in 0..bound + 12 {
             // The node with this number leads the last lane.

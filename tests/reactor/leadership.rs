@@ -81,9 +81,7 @@ fn a_successor_that_does_not_answer_is_not_waited_for_for_ever() {
     let mut cluster = started(54);
     let leaving = cluster.leader(G1).expect("started");
     // They seem to be up, but hear nothing.
-    for other in cluster.ids() {
-        cluster.cuts.insert((leaving, other));
-    }
+    cluster.cuts.extend(cluster.ids().into_iter().map(|other| (leaving, other)));
     cluster.hand_over(leaving);
     assert!(!cluster.has_handed_over(leaving));
     cluster.run_until(2_000, |cluster| cluster.has_handed_over(leaving));
@@ -135,9 +133,7 @@ fn a_preferred_node_that_cannot_lead_is_asked_ever_more_rarely() {
     cluster.run_until(2_000, |cluster| cluster.is_settled());
     let leader = cluster.leader(G1).expect("waited for");
     // From now on it hears everything and is not heard: it stands when asked to, and cannot win.
-    for other in cluster.others(away) {
-        cluster.cuts.insert((away, other));
-    }
+    cluster.cuts.extend(cluster.others(away).into_iter().map(|other| (away, other)));
     let mut asked = 0;
     let mut waiting = false;
     for _ in 0..20_000 {
@@ -154,8 +150,7 @@ fn a_preferred_node_that_cannot_lead_is_asked_ever_more_rarely() {
 /// is done all the same.
 #[test]
 fn who_leads_again_tells_what_became_of_the_new_entries() {
-    let mut cluster = Cluster::new(3, 1, 4 << 20, 5);
-    cluster.await_led(5_000, 1);
+    let mut cluster = Cluster::new(3, 1, 4 << 20, 5).led_within(5_000, 1);
     let (mut client, key) = Client::with_key(&mut cluster, G1);
     client.write(&mut cluster, OperationKind::Append, &key, b"x");
     let mut strangers: Vec<_> = (10..30).map(|it| Client::open(&mut cluster, it, G1)).collect();

@@ -76,10 +76,8 @@ fn others_are_served_while_a_library_is_loaded() {
 #[test]
 fn reads_are_answered_between_long_calls() {
     let (mut door, [writer, reader]) = door().with_clients();
-    let script = with_keys(
-        &door,
-        r#"EVAL "for i = 1, 300000 do end return redis.call('incr', KEYS[1])" 1 $a"#,
-    );
+    let source = r#"EVAL "for i = 1, 300000 do end return redis.call('incr', KEYS[1])" 1 $a"#;
+    let script = with_keys(&door, source);
     let writers: Vec<_> = (3..9).map(|client| door.connect(client)).chain([writer]).collect();
     for &writer in &writers {
         door.ask_and_pass(writer, &script, 3);
@@ -99,8 +97,7 @@ fn a_leader_that_dies_in_a_call_leaves_it_to_the_others() {
     let (mut door, client) = door().with_client();
     let script = r#"EVAL "redis.call('incr', KEYS[1]) for i = 1, 2e6 do end return redis.call('incr', KEYS[1])" 1 $z"#;
     door.ask_and_pass(client, &with_keys(&door, script), 20);
-    let key = with_keys(&door, "$z");
-    let group = door.cluster.map().group_of(sunstar::base::Slot::of_key(key.as_bytes()));
+    let group = door.cluster.group_of(&with_keys(&door, "$z"));
     let leader = door.cluster.leader(group).expect("it has one");
     assert_ne!(leader, door.gateway.view().node);
     door.crash(leader);

@@ -59,10 +59,8 @@ fn is_at_rest(cluster: &Cluster) -> bool {
     cluster.replicas(master).iter().all(|it| !it.recovering && it.unapplied == 0)
         && leaders.iter().map(|(_, it)| it.slots).sum::<u32>() == u32::from(SLOT_COUNT)
         && leaders.iter().all(|(_, it)| {
-            it.epoch == epoch
-                && it.arriving + it.leaving == 0
-                && !it.recovering
-                && it.unapplied == 0
+            let is_moving = it.arriving + it.leaving > 0;
+            it.epoch == epoch && !is_moving && !it.recovering && it.unapplied == 0
         })
 }
 
@@ -72,9 +70,7 @@ fn write(cluster: &mut Cluster, group: GroupId, key: &str, value: &[u8]) {
 }
 
 fn place(cluster: &mut Cluster, group: GroupId, voters: [NodeId; 3]) {
-    while cluster.map_of(NodeId(1)).group(group).expect("listed").members != voters
-        || cluster.holders(group) != voters
-    {
+    while cluster.mapped_members(NodeId(1), group) != voters || cluster.holders(group) != voters {
         cluster.administer(NodeId(1), group, GroupOperation::Set { voters: voters.to_vec() });
         cluster.run_rounds(100);
     }
@@ -402,9 +398,7 @@ fn survivors_that_missed_the_upgrade_are_reconciled_too() {
             cluster.force(only, &[info.id], &[]);
         }
     }
-    for id in [1, 4, 5, 6] {
-        cluster.start(NodeId(id));
-    }
+    cluster.start_each([1, 4, 5, 6].map(NodeId));
     assert_eq!(reconciled(&mut cluster, "upgrade").as_deref(), Some(&b"1"[..]));
     assert_eq!(servers(&cluster), [taker]);
 }

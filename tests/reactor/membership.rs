@@ -158,21 +158,20 @@ fn a_voter_that_left_does_not_lead_by_a_configuration_of_before() {
 fn refusals_say_why() {
     let mut cluster = six_nodes(14);
     cluster.crash(NodeId(6));
-    let node = |node| NodeId(node);
     for (operation, reason) in [
-        (GroupOperation::Add { node: node(9), learner: false }, GroupError::UnknownNode),
-        (GroupOperation::Add { node: node(6), learner: true }, GroupError::NodeDown),
-        (GroupOperation::Add { node: node(1), learner: false }, GroupError::NoChange),
-        (GroupOperation::Remove { node: node(5) }, GroupError::NotAMember),
-        (GroupOperation::Promote { node: node(2) }, GroupError::NotALearner),
-        (GroupOperation::Transfer { node: node(4) }, GroupError::NotAVoter),
+        (GroupOperation::Add { node: NodeId(9), learner: false }, GroupError::UnknownNode),
+        (GroupOperation::Add { node: NodeId(6), learner: true }, GroupError::NodeDown),
+        (GroupOperation::Add { node: NodeId(1), learner: false }, GroupError::NoChange),
+        (GroupOperation::Remove { node: NodeId(5) }, GroupError::NotAMember),
+        (GroupOperation::Promote { node: NodeId(2) }, GroupError::NotALearner),
+        (GroupOperation::Transfer { node: NodeId(4) }, GroupError::NotAVoter),
         (GroupOperation::Set { voters: Vec::new() }, GroupError::LastVoter),
         (set(&[1, 2, 3]), GroupError::NoChange),
     ] {
-        let answer = cluster.administer(node(2), G1, operation.clone()).expect("answered");
+        let answer = cluster.administer(NodeId(2), G1, operation.clone()).expect("answered");
         assert_eq!(answer.map_err(|refusal| refusal.reason), Err(reason), "{operation:?}");
     }
-    let answer = cluster.administer(node(2), GroupId(7), GroupOperation::Members {});
+    let answer = cluster.administer(NodeId(2), GroupId(7), GroupOperation::Members {});
     let reason = answer.expect("answered").expect_err("no such group").reason;
     assert_eq!(reason, GroupError::UnknownGroup);
 }
@@ -198,8 +197,7 @@ fn members_change_under_faults_and_nothing_is_lost() {
                 expected.extend(value);
             }
             if random.bool() {
-                let node = NodeId(random.u64(1..=6));
-                cluster.restart(node);
+                cluster.restart(NodeId(random.u64(1..=6)));
             }
         }
         cluster.faults = Faults::default();

@@ -88,9 +88,8 @@ impl Writer {
         self.client.sequence += 1;
         let Client { group, session, sequence, .. } = self.client;
         let (sequence, kind) = (Sequence(sequence), OperationKind::Call);
-        cluster.await_leader(ROUNDS, group);
-        let node = self.node.or_else(|| cluster.leader(group)).expect("waited for");
-        self.client.send(cluster, node, &|request, out| {
+        let leader = cluster.await_leader(ROUNDS, group);
+        self.client.send(cluster, self.node.unwrap_or(leader), &|request, out| {
             let mut builder = RequestBuilder::new();
             let (key, value, expected) = (&slot[..], &call[..], &[][..]);
             builder.push(&Operation { sequence, kind, flags: FLAG_BY_SLOT, key, value, expected });
@@ -114,13 +113,17 @@ impl Writer {
         None
     }
 
+    /// Tries once to make a key. Returns whether there was memory, or `None` if a retry is needed.
+    fn try_make(&mut self, cluster: &mut Cluster, bytes: u64) -> Option<bool> {
+        let connection = self.send(cluster, bytes);
+        cluster.run_until(ROUNDS, |cluster| cluster.replies.contains_key(&connection));
+        self.hear(&cluster.replies.remove(&connection).expect("it came"))
+    }
+
     /// Makes one key. Returns whether there was memory for it.
     fn make(&mut self, cluster: &mut Cluster, bytes: u64) -> bool {
         for _ in 0..10 {
-            let connection = self.send(cluster, bytes);
-            cluster.run_until(ROUNDS, |cluster| cluster.replies.contains_key(&connection));
-            if let Some(is_made) = self.hear(&cluster.replies.remove(&connection).expect("it came"))
-            {
+            if let Some(is_made) = self.try_make(cluster, bytes) {
                 return is_made;
             }
         }
@@ -339,12 +342,12 @@ fn a_node_replays_what_it_has_promised_and_no_more() {
 fn slots_arrive_only_as_far_as_every_member_has_room() {
     let (mut cluster, mut writer) = with_writer(3, 2, 16 * MIB);
     assert!(writer.make(&mut cluster, 1_000 * KIB));
-    let slot = Slot::of_key(writer.keys[0].as_bytes()).number();
+    let slot = Slot::of_key(writer.keys[0].as_bytes());
     // It cannot hold the slot in both groups at once.
     restart_with(&mut cluster, THREE, 1_500 * KIB);
     cluster.run_until(ROUNDS, is_ready);
     assert_ne!(cluster.leader(G2), Some(THREE));
-    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
+    cluster.move_slot(slot, G2);
     cluster.run_rounds(1_000);
     assert_eq!(cluster.brief(ONE)[1].keys, 0);
     // Later rounds replace what has arrived, so it needs no room for a third copy.
@@ -358,8 +361,8 @@ fn a_slot_moves_while_it_grows_with_every_turn() {
     let key = writer.keys[0].clone();
     writer.keys = (0..1_000).map(|number| format!("{{{key}}}{number}")).collect();
     assert_eq!(writer.fill(&mut cluster, 10), 10);
-    let slot = Slot::of_key(key.as_bytes()).number();
-    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
+    let slot = Slot::of_key(key.as_bytes());
+    cluster.move_slot(slot, G2);
     cluster.run_until(900, |cluster| {
         writer.send(cluster, KIB);
         writer.made += 1;
@@ -371,7 +374,7 @@ fn a_slot_moves_while_it_grows_with_every_turn() {
 fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
     let (mut cluster, mut writer) = with_writer(3, 2, 16 * MIB);
     let key = writer.keys[0].clone();
-    let slot = Slot::of_key(key.as_bytes()).number();
+    let slot = Slot::of_key(key.as_bytes());
     let mut overwrite = |cluster: &mut Cluster, letter: u8| {
         // Values of about a piece each: the slot is written faster than it is copied.
         for part in 0..4 {
@@ -384,7 +387,7 @@ fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
     let memory = state(&cluster, ONE) * 14 / 5;
     restart_with(&mut cluster, THREE, memory);
     cluster.run_until(ROUNDS, is_ready);
-    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
+    cluster.move_slot(slot, G2);
     (1..100).for_each(|letter| overwrite(&mut cluster, letter));
     cluster.run_until(ROUNDS, |cluster| cluster.brief(ONE)[0].keys == 0);
 }

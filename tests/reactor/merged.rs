@@ -2,9 +2,7 @@
 
 use sunstar::base::{CoreId, GroupId, Index, Micros, NodeId, Slot, Term};
 use sunstar::raft::Configuration;
-use sunstar::reactor::{
-    CoreMessage, GroupLocation, GroupOperation, GroupStatus, Input, PlacementOperation,
-};
+use sunstar::reactor::{CoreMessage, GroupLocation, GroupOperation, Input, PlacementOperation};
 use sunstar::wire::client::{Answer, OperationKind, Outcome, Status};
 use sunstar_testbed::extent;
 
@@ -38,15 +36,11 @@ fn is_whole(cluster: &mut Cluster) -> bool {
     let leaders = lanes.map(|lane| cluster.leader(lane));
     let merged = |node: &NodeId| {
         cluster.is_up(*node)
-            && status(cluster, *node, G2).is_some_and(|it| it.lanes.len() == 3 && it.slots > 0)
+            && cluster.replica(*node, G2).is_some_and(|it| it.lanes.len() == 3 && it.slots > 0)
     };
     NODES.iter().all(|node| leaders.contains(&Some(*node)) && merged(node))
-        && status(cluster, NODES[0], G2).is_some_and(|it| it.arriving == 0)
+        && cluster.replica(NODES[0], G2).is_some_and(|it| it.arriving == 0)
         && cluster.is_settled()
-}
-
-fn status(cluster: &Cluster, node: NodeId, group: GroupId) -> Option<GroupStatus> {
-    cluster.replicas(node).into_iter().find(|status| status.group == group)
 }
 
 /// A key that the group has by now.
@@ -108,12 +102,8 @@ fn a_command_that_is_sent_again_through_another_lane_is_done_once() {
     // All at once, and each again.
     let asked: Vec<_> =
         NODES.iter().chain(&NODES).map(|&node| client.send(&mut cluster, node, &frame)).collect();
-    let answers: Vec<Answer> = asked
-        .into_iter()
-        .map(|connection| {
-            Client::answer(&mut cluster, connection, 500).expect("answered").answers[0].0
-        })
-        .collect();
+    let reply_on = |connection| Client::answer(&mut cluster, connection, 500).expect("answered");
+    let answers: Vec<Answer> = asked.into_iter().map(reply_on).map(|it| it.answers[0].0).collect();
     assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
     assert_eq!(client.get(&mut cluster, &key), Some(b"5".to_vec()));
 }
@@ -138,10 +128,8 @@ fn a_lost_leader_holds_the_others_up_until_its_lane_has_another() {
             number += 1;
             assert_eq!(answer.number, number, "{node}");
         }
-        assert!(
-            cluster.leader(led).is_some_and(|leader| leader != lost),
-            "{led} has another leader"
-        );
+        let is_replaced = cluster.leader(led).is_some_and(|leader| leader != lost);
+        assert!(is_replaced, "{led} has another leader");
         cluster.start(lost);
         cluster.run_until(ROUNDS, is_whole);
         cluster.assert_replicas_agree();
@@ -197,7 +185,7 @@ fn all_of_it_comes_back_from_snapshots_and_logs() {
         cluster.assert_replicas_agree();
         client.assert_reads(&mut cluster, &key, &vec![b'z'; 12 * (round + 1)]);
     }
-    let covered = |node: NodeId| status(&cluster, node, G2).expect("here").snapshot_index.0 > 0;
+    let covered = |node: NodeId| cluster.replica(node, G2).expect("here").snapshot_index.0 > 0;
     assert!(NODES.into_iter().all(covered), "no snapshot was taken");
 }
 
@@ -240,7 +228,7 @@ fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
         cluster.start(away);
         cluster.run_until(20_000, is_whole);
         cluster.assert_replicas_agree();
-        let snapshot = status(&cluster, away, G2).expect("here").snapshot_index;
+        let snapshot = cluster.replica(away, G2).expect("here").snapshot_index;
         assert!(snapshot.0 > 0, "it was sent a state");
         write_at(&mut cluster, &mut client, away, &key, b"!");
         let expected = [&[b'w'; 60][..], b"!"].concat();
@@ -320,9 +308,9 @@ fn slots_move_there_and_back() {
 fn a_group_at_rest_costs_nothing() {
     let mut cluster = started(48 << 20, 21);
     cluster.run_until(60_000, |cluster| cluster.sleeps());
-    let before = NODES.map(|node| status(&cluster, node, G2).expect("here").last_index);
+    let before = NODES.map(|node| cluster.replica(node, G2).expect("here").last_index);
     cluster.run_rounds(1_000);
-    assert_eq!(before, NODES.map(|node| status(&cluster, node, G2).expect("here").last_index));
+    assert_eq!(before, NODES.map(|node| cluster.replica(node, G2).expect("here").last_index));
     assert!(cluster.sleeps());
 }
 
@@ -389,9 +377,7 @@ fn a_key_that_another_lane_takes_after_an_outage_lives_its_time() {
         let Some(other) = cluster.leader(G2.with_lane(1 + round % 2)) else { continue };
         let key = format!("{{{key}}}{round}");
         let set = sunstar::base::call::call_of(["SET", &key, "v", "EX", "600"]);
-        client.sequence += 1;
-        let frame = client.frame(OperationKind::Call, &key, &set);
-        asked.push((client.send(&mut cluster, other, &frame), key));
+        asked.push((client.send_write(&mut cluster, other, OperationKind::Call, &key, &set), key));
     }
     asked.retain(|(connection, _)| {
         let reply = Client::answer(&mut cluster, *connection, ROUNDS).expect("undisturbed");

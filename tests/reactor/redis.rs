@@ -349,8 +349,7 @@ fn transactions_with_commands_that_have_no_key() {
 
 #[test]
 fn watched_keys() {
-    let mut door = Door::new(1, false);
-    let clients = [door.connect(1), door.connect(2)];
+    let (mut door, clients) = Door::new(1, false).with_clients::<2>();
     door.script(
         clients[0],
         "WATCH => -ERR wrong number of arguments for 'watch' command

@@ -65,10 +65,8 @@ fn time_changes_what_was_read_too_and_so_does_whoever_empties_all() {
 #[test]
 fn who_chooses_is_told_of_what_it_chose() {
     let (mut door, client, writer) = open(1, false, "OPTIN");
-    assert_eq!(
-        door.say(client, "GET {t}a\r\nCLIENT CACHING YES\r\nGET {t}b\r\nGET {t}c"),
-        "_ +OK _ _"
-    );
+    let replies = door.say(client, "GET {t}a\r\nCLIENT CACHING YES\r\nGET {t}b\r\nGET {t}c");
+    assert_eq!(replies, "_ +OK _ _");
     assert_eq!(door.say(writer, "MSET {t}a 1 {t}b 1 {t}c 1"), "+OK");
     assert_eq!(door.hear(client), told(&["{t}b"]));
     let said = "CLIENT CACHING YES\r\nMULTI\r\nGET {t}a\r\nGET {t}b\r\nEXEC\r\nGET {t}c";
@@ -89,10 +87,8 @@ fn who_names_prefixes_is_told_of_keys_that_it_never_read() {
     assert_eq!(door.hear(client), told(&["{t}a1", "{t}b2"]));
     assert_eq!(door.say(writer, "SET {t}a1 1"), "+OK");
     assert_eq!(door.hear(client), told(&["{t}a1"]));
-    assert_eq!(
-        door.say(client, "SET {t}a1 1\r\nMULTI\r\nINCR {t}a1\r\nEXEC"),
-        "+OK +OK +QUEUED *1 :2"
-    );
+    let replies = door.say(client, "SET {t}a1 1\r\nMULTI\r\nINCR {t}a1\r\nEXEC");
+    assert_eq!(replies, "+OK +OK +QUEUED *1 :2");
     assert_eq!(door.hear(client), "", "what it did itself");
 }
 
@@ -126,10 +122,7 @@ fn a_node_that_is_cut_off_tells_its_clients_to_forget_all() {
     (0..5).for_each(|_| heard += &door.hear(client));
     assert!(heard.contains(ALL), "{heard}");
     // Clients still reach the others, of whose changes nothing is heard: a copy is of no use.
-    let led = |key: &str| {
-        let group = door.cluster.map().group_of(Slot::of_key(key.as_bytes()));
-        door.cluster.leader(group) != Some(NodeId(1))
-    };
+    let led = |key: &str| door.cluster.leader(door.cluster.group_of(key)) != Some(NodeId(1));
     let key = ["a", "b", "c", "d"].into_iter().find(|key| led(key)).expect("others lead by now");
     assert_eq!(door.say(client, &format!("GET {key}")), format!("$1 1 {}", told(&[key])));
 }
@@ -150,8 +143,8 @@ fn a_slot_that_leaves_its_group_is_to_be_forgotten() {
 }
 
 /// A client that keeps whatever it is answered, until it is told to forget it.
+#[derive(Default)]
 struct Keeper {
-    client: ConnectionId,
     copies: BTreeMap<String, String>,
     /// Keys whose values are on their way.
     asked: VecDeque<String>,
@@ -183,7 +176,7 @@ impl Keeper {
 fn keep_copies_through_a_storm(seed: u64) -> usize {
     let mut random = fastrand::Rng::with_seed(seed);
     let (mut door, client, writer) = open(3, true, "");
-    let mut keeper = Keeper { client, copies: BTreeMap::new(), asked: VecDeque::new() };
+    let mut keeper = Keeper::default();
     assert!(door.say(writer, "HELLO 3").starts_with('%'));
     let (mut down, mut compared) = (None, 0);
     for step in 1..=600 {
@@ -214,7 +207,7 @@ fn keep_copies_through_a_storm(seed: u64) -> usize {
             door.pass(600);
             door.heard(writer);
         }
-        keeper.take(&door.heard(keeper.client));
+        keeper.take(&door.heard(client));
         if step % 50 == 0 {
             assert!(keeper.asked.is_empty(), "seed {seed}: {:?}", keeper.asked);
             compared += keeper.copies.len();

@@ -1,6 +1,6 @@
 //! A caching client reads its own writes: their invalidations precede its next reply, whichever node leads.
 
-use sunstar::base::{ConnectionId, NodeId, Slot};
+use sunstar::base::{ConnectionId, NodeId};
 
 use super::front_door::Door;
 
@@ -15,8 +15,7 @@ fn told(key: &str) -> String {
 
 fn open(options: &str) -> (Door, ConnectionId) {
     let mut door = Door::atomic(3);
-    let leader =
-        |key: &str| door.cluster.leader(door.cluster.map().group_of(Slot::of_key(key.as_bytes())));
+    let leader = |key: &str| door.cluster.leader(door.cluster.group_of(key));
     assert!(KEYS.iter().any(|key| leader(key) != Some(NodeId(1))), "another node leads some");
     let client = door.connect(1);
     door.say(client, &format!("HELLO 3\r\nCLIENT TRACKING ON {options}"));

@@ -3,8 +3,7 @@
 use std::rc::Rc;
 
 use sunstar::acl::{Acl, Edit, LoginPolicy};
-use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId, Slot, UserTable};
-use sunstar::reactor::PlacementOperation;
+use sunstar::base::{ClusterVersion, Freshness, GroupId, Slot, UserTable};
 use sunstar::resp::acl_lookup;
 
 use super::front_door::Door;
@@ -182,10 +181,8 @@ fn functions_and_once_name_their_sources_too() {
     let session = door.open_session(client);
     sources_sent(&mut door);
     let once = format!("ONCE $a {session} 1 FCALL f 1 $a");
-    play(
-        &mut door,
-        &format!("1 SELECT 2; {once}; {once}; FCALL f 1 $a; GET $a => +OK :1 :1 :2 $1 2"),
-    );
+    let lines = format!("1 SELECT 2; {once}; {once}; FCALL f 1 $a; GET $a => +OK :1 :1 :2 $1 2");
+    play(&mut door, &lines);
     assert_eq!(sources_sent(&mut door), 1);
 }
 
@@ -208,8 +205,7 @@ fn a_source_outlives_a_leader_and_follows_a_slot() {
     assert_eq!(sources_sent(&mut door), 0);
     door.cluster.start(leader);
     door.pass(1_000);
-    let slots = vec![[Slot::of_key(slot.as_bytes()).number(); 2].into()];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(3) });
+    door.cluster.move_slot(Slot::of_key(slot.as_bytes()), GroupId(3));
     door.pass(1_000);
     play(&mut door, &lines[2]);
     assert_eq!(sources_sent(&mut door), 1);
@@ -234,6 +230,5 @@ fn long_arguments_replies_and_results_pass_through_a_script() {
     let source =
         long("redis.call('set', KEYS[1], ARGV[1] .. '!') return redis.call('get', KEYS[1])");
     door.ask_with(client, &["EVAL", &source, "1", "", &value]);
-    door.settle();
-    assert!(door.heard(client) == format!("${} {value}!", value.len() + 1));
+    assert!(door.hear_all(client) == format!("${} {value}!", value.len() + 1));
 }

@@ -1,7 +1,7 @@
 //! A node comes back with an empty disk.
 
-use sunstar::base::{ClusterVersion, GroupId, NodeId};
-use sunstar::reactor::{GroupError, GroupOperation};
+use sunstar::base::{ClusterVersion, GroupId, Incarnation, NodeId};
+use sunstar::reactor::{GroupError, GroupMembers, GroupOperation};
 use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
@@ -20,17 +20,29 @@ pub(crate) fn replace_in(cluster: &mut Cluster, group: GroupId, asked: NodeId, n
     let incarnation = cluster.incarnation(node);
     cluster.run_until(5_000, |cluster| {
         _ = cluster.administer(asked, group, GroupOperation::Replace { node, incarnation });
-        cluster.members(asked, group).is_some_and(|members| {
-            let named = members.incarnations.get(&node) == Some(&incarnation);
-            named && members.committed && members.outgoing.is_empty()
-        })
+        cluster.members(asked, group).is_some_and(|it| is_replaced(&it, node, incarnation))
     });
+}
+
+/// Returns whether the group has committed the change to this incarnation of `node`.
+pub(crate) fn is_replaced(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> bool {
+    let named = members.incarnations.get(&node) == Some(&incarnation);
+    named && members.committed && members.outgoing.is_empty()
 }
 
 pub(crate) fn let_in(cluster: &mut Cluster, node: NodeId) {
     for by in cluster.ids() {
         cluster.let_in(by, node);
     }
+}
+
+/// Replaces the disk of node 2 in the first group, and waits until the node votes again.
+fn replace_second_node(cluster: &mut Cluster) {
+    replace_in(cluster, G1, N3, N2);
+    let_in(cluster, N2);
+    cluster.run_until(5_000, |it| {
+        it.members(N1, G1).is_some_and(|members| members.voters == [N1, N2, N3]) && it.is_settled()
+    });
 }
 
 #[test]
@@ -41,13 +53,7 @@ fn it_is_replaced_twice_and_each_time_becomes_a_voter_again() {
         for count in 1..=2 {
             cluster.restart_wiped(N2);
             client.append_times(&mut cluster, &key, 100, b"without");
-            replace_in(&mut cluster, G1, N3, N2);
-            let_in(&mut cluster, N2);
-            let voters = [N1, N2, N3];
-            cluster.run_until(5_000, |cluster| {
-                cluster.members(N1, G1).is_some_and(|members| members.voters == voters)
-                    && cluster.is_settled()
-            });
+            replace_second_node(&mut cluster);
             cluster.assert_replicas_agree();
             // Its vote and its acknowledgements are needed now.
             cluster.crash(N1);
@@ -71,8 +77,7 @@ fn it_makes_no_majority_with_who_never_had_what_it_lost() {
     cluster.crash(N2);
     cluster.wipe(N2);
     cluster.crash(N1);
-    cluster.start(N2);
-    cluster.start(N3);
+    cluster.start_each([N2, N3]);
     // Nobody should let it in: a bug of that kind must not be enough.
     let_in(&mut cluster, N2);
     cluster.assert_leaderless(2_000, G1, "there is no majority");
@@ -89,12 +94,7 @@ fn what_was_replaced_makes_no_majority_any_more() {
     let lost = (cluster.disk_mut(N2).clone(), cluster.incarnation(N2));
     cluster.wipe(N2);
     cluster.start(N2);
-    replace_in(&mut cluster, G1, N3, N2);
-    let_in(&mut cluster, N2);
-    cluster.run_until(5_000, |cluster| {
-        cluster.members(N1, G1).is_some_and(|members| members.voters == [N1, N2, N3])
-            && cluster.is_settled()
-    });
+    replace_second_node(&mut cluster);
     cluster.crash_each([N1, N2]);
     let found = cluster.put_back(N2, lost);
     cluster.start(N2);
@@ -113,7 +113,7 @@ fn refusals_say_why() {
         let answer = cluster.administer(asked, G1, operation).expect("answered");
         answer.map_err(|refusal| refusal.reason)
     };
-    let other = sunstar::base::Incarnation(77);
+    let other = Incarnation(77);
     assert_eq!(reason(N3, operation(NodeId(9), other)), Err(GroupError::UnknownNode));
     assert_eq!(reason(N3, operation(N2, other)), Err(GroupError::NodeUp), "it is not lost");
 }
@@ -191,18 +191,14 @@ fn a_disk_that_returns_commits_nothing_by_what_its_successor_has_acknowledged() 
     let mut cluster = at_the_newest_version(three_nodes(80));
     let node = cluster.leader(G1).expect("started");
     let others = cluster.others(node);
-    let (mut unheard, mut client) =
-        (Client::open(&mut cluster, 1, G1), Client::open(&mut cluster, 2, G1));
+    let [mut unheard, mut client] = [1, 2].map(|number| Client::open(&mut cluster, number, G1));
     let key = key_of(&cluster, G1, "k");
     cluster.cuts.extend(others.iter().map(|&other| (node, other)));
     for _ in 0..40 {
         unheard.send_write(&mut cluster, node, OperationKind::Append, &key, b"never");
         cluster.run_rounds(2);
     }
-    let last_index = |cluster: &Cluster| {
-        let replicas = cluster.replicas(node);
-        replicas.iter().find(|it| it.group == G1).expect("a member").last_index
-    };
+    let last_index = |cluster: &Cluster| cluster.replica(node, G1).expect("a member").last_index;
     let first_end = last_index(&cluster);
     cluster.crash(node);
     cluster.cuts.clear();
@@ -230,9 +226,8 @@ fn a_replacement_that_could_not_be_committed_is_not_begun() {
     let leader = cluster.leader(G1).expect("started");
     let others = cluster.others(leader);
     cluster.crash_each(others.clone());
-    let incarnation = sunstar::base::Incarnation(77);
-    let answer =
-        cluster.administer(leader, G1, GroupOperation::Replace { node: others[0], incarnation });
+    let replace = GroupOperation::Replace { node: others[0], incarnation: Incarnation(77) };
+    let answer = cluster.administer(leader, G1, replace);
     assert_eq!(answer.expect("answered").map_err(|it| it.reason), Err(GroupError::NodeDown));
     cluster.start(others[0]);
     client.append_times(&mut cluster, &key, 1, b"its old disk makes a majority");

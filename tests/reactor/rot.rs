@@ -7,6 +7,7 @@ use sunstar::base::{GroupId, Index, NodeId};
 use sunstar::reactor::{PlacementOperation, Recovered};
 use sunstar::wal::{BLOCK, LogError, LossRecord, RecordView, SegmentId};
 
+use super::bit_rot::offset;
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
 use super::disk::Disk;
@@ -35,10 +36,7 @@ fn with_a_stopped_follower(segment_bytes: usize, writes: usize) -> (Cluster, Nod
 fn heals(cluster: &mut Cluster, node: NodeId, what: &str) {
     println!("{what}");
     cluster.start(node);
-    cluster.run_until(20_000, |cluster| {
-        let certain = cluster.groups().iter().all(|(_, group)| group.doubt.is_none());
-        certain && cluster.is_settled_and_up()
-    });
+    cluster.run_until(20_000, |cluster| cluster.is_certain() && cluster.is_settled_and_up());
     cluster.assert_replicas_agree();
     cluster.crash(node);
 }
@@ -88,10 +86,10 @@ fn every_byte_of_a_small_log_is_repaired_or_refused() {
     let mut tally = Tally::new();
     for (&segment, bytes) in &good.log.files {
         for at in 0..bytes.len() {
-            cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+            cluster.disk_mut(node).segment_mut(segment)[at] ^= 0x10;
             let what = format!("{segment}, byte {at}");
             tally.count(cluster.found(node), &whole, &what, (segment, at));
-            cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+            cluster.disk_mut(node).segment_mut(segment)[at] ^= 0x10;
         }
     }
     let Tally { repaired, refused, harmless, classes } = tally;
@@ -99,7 +97,7 @@ fn every_byte_of_a_small_log_is_repaired_or_refused() {
     assert!(repaired > 1_000 && classes.len() > 5, "{classes:?}");
     for (what, (segment, at)) in classes {
         *cluster.disk_mut(node) = good.clone();
-        cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+        cluster.disk_mut(node).segment_mut(segment)[at] ^= 0x10;
         heals(&mut cluster, node, &what);
     }
 }
@@ -110,12 +108,10 @@ fn every_lost_or_misdirected_write_is_repaired_or_refused() {
     let (mut cluster, node) = with_a_stopped_follower(64 << 10, 4);
     let good: Disk = cluster.disk_mut(node).clone();
     let whole = losses(&cluster.found(node).expect("nothing is wrong"));
-    let blocks: Vec<(SegmentId, usize)> = good
-        .log
-        .files
-        .iter()
-        .flat_map(|(&segment, bytes)| (0..bytes.len()).step_by(BLOCK).map(move |at| (segment, at)))
-        .collect();
+    let mut blocks: Vec<(SegmentId, usize)> = Vec::new();
+    for (&segment, bytes) in &good.log.files {
+        blocks.extend((0..bytes.len()).step_by(BLOCK).map(|at| (segment, at)));
+    }
     let content = |(segment, at): (SegmentId, usize)| &good.log.files[&segment][at..at + BLOCK];
     let written = |block: &&(SegmentId, usize)| content(**block).iter().any(|&byte| byte != 0);
     let mut tally = Tally::new();
@@ -141,8 +137,7 @@ fn every_lost_or_misdirected_write_is_repaired_or_refused() {
 fn disk_after(good: &Disk, meant: (SegmentId, usize), arrived: (SegmentId, usize)) -> Disk {
     let mut disk = good.clone();
     let mut put = |(segment, at): (SegmentId, usize), bytes: &[u8]| {
-        let file = disk.log.files.get_mut(&segment).expect("it is there");
-        file[at..at + BLOCK].copy_from_slice(bytes);
+        disk.segment_mut(segment)[at..at + BLOCK].copy_from_slice(bytes);
     };
     let content = |(segment, at): (SegmentId, usize)| &good.log.files[&segment][at..at + BLOCK];
     if arrived < meant || content(arrived).iter().all(|&byte| byte == 0) {
@@ -159,7 +154,7 @@ fn a_damaged_snapshot_is_replaced_by_the_leaders() {
     let (&group, (_, file)) = good.snapshots.first_key_value().expect("there was much to cover");
     for at in (0..file.len()).step_by(1 + file.len() / 8) {
         *cluster.disk_mut(node) = good.clone();
-        cluster.disk_mut(node).snapshots.get_mut(&group).expect("it is there").1[at] ^= 0x10;
+        cluster.disk_mut(node).snapshot_mut(group)[at] ^= 0x10;
         let found = cluster.found(node).expect("the log is whole");
         assert_eq!(found.snapshots_lost, [group], "byte {at}");
         heals(&mut cluster, node, &format!("byte {at} of the snapshot of {group}"));
@@ -218,8 +213,7 @@ fn a_replica_that_lost_its_snapshot_comes_to_a_disk_that_is_enough() {
 fn copies_of_the_first_entries_do_not_make_up_for_a_lost_snapshot() {
     let (node, group) = (NodeId(3), GroupId(1));
     let mut cluster = with_short_logs(6);
-    let (mut write_own, mut write) =
-        (writer(&mut cluster, group), writer(&mut cluster, GroupId(2)));
+    let [mut write_own, mut write] = [group, GroupId(2)].map(|it| writer(&mut cluster, it));
     // A segment with little of the group, then one with much.
     (0..16).for_each(|_| write(&mut cluster));
     (0..12).for_each(|_| write_own(&mut cluster));
@@ -250,8 +244,7 @@ fn a_lost_restart_of_a_group_is_repaired() {
     cluster.entries_memory_max = 64 << 10;
     cluster.restart_all();
     cluster.run_until(1_000, |cluster| cluster.leader(group).is_some() && cluster.is_settled());
-    let leader = cluster.leader(group);
-    let node = cluster.ids().into_iter().find(|id| Some(*id) != leader).expect("three nodes");
+    let (_, node) = cluster.leader_and_follower(group);
     let (mut client, key) = Client::with_key(&mut cluster, group);
     let mut write = |cluster: &mut Cluster, times| {
         client.put_times(cluster, &key, times, &[7; 300]);
@@ -273,7 +266,7 @@ fn a_lost_restart_of_a_group_is_repaired() {
     let (segment, at) = batch_with(cluster.disk_mut(node), "reset");
     assert_ne!(batch_with(cluster.disk_mut(node), "standing reset").0, segment);
     // The header: what the batch held, nobody knows.
-    cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at + 20] ^= 0x10;
+    cluster.disk_mut(node).segment_mut(segment)[at + 20] ^= 0x10;
     let found = cluster.found(node).expect("a batch among others");
     assert!(found.log.has_unknown_loss && found.log.groups[&group].entries.is_empty());
     heals(&mut cluster, node, "a restart");
@@ -288,7 +281,7 @@ fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
     let has = |records: &[RecordView]| records.iter().any(|record| record.kind == kind);
     let found = view.batches().filter(|(_, batch)| has(&batch.records));
     let (segment, batch) = found.max_by_key(|(_, batch)| batch.number).expect("it was written");
-    (segment, usize::try_from(batch.offset).expect("small"))
+    (segment, offset(batch))
 }
 
 /// The payloads of batches with copies: where they begin.
@@ -298,12 +291,7 @@ fn copies(disk: &Disk) -> Vec<(SegmentId, usize)> {
     let counts = view.batches().filter(|(_, batch)| (start..=upto).contains(&batch.number));
     let with_copies = counts.filter(|(_, batch)| batch.records.iter().any(|r| r.kind == "copy"));
     let payload = |records: usize| 64 + 40 * records;
-    with_copies
-        .map(|(segment, batch)| {
-            let offset = usize::try_from(batch.offset).expect("small");
-            (segment, offset + payload(batch.records.len()))
-        })
-        .collect()
+    with_copies.map(|(segment, it)| (segment, offset(it) + payload(it.records.len()))).collect()
 }
 
 #[test]
@@ -323,7 +311,7 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
     let (mut lost, mut harmless) = (0, 0);
     for (segment, at) in copies(&good) {
         *cluster.disk_mut(node) = good.clone();
-        cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+        cluster.disk_mut(node).segment_mut(segment)[at] ^= 0x10;
         let found = cluster.found(node).expect("a batch among others");
         assert_eq!(found.log.damage.len(), 1, "{segment}, byte {at}");
         assert_ne!(found.log.groups[&busy].loss_kind(), Some(LossRecord::LOST_VOTES));

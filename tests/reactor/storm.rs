@@ -18,8 +18,9 @@ use sunstar::wire::client::{
 };
 
 use super::bit_rot::BitRot;
-use super::client::{key_of, reply_of};
+use super::client::{Reply, key_of, read_frame, reply_of};
 use super::cluster::{Cluster, Faults, seeds};
+use super::replacement::{is_replaced, let_in};
 
 const NODES: u64 = 3;
 const GROUPS: u32 = 2;
@@ -156,18 +157,11 @@ impl Storm {
                 return self.check_values();
             }
         }
-        let stuck: Vec<_> =
-            self.clients.iter().zip(&goal).filter(|(c, g)| c.sequence < **g).collect();
-        for (client, goal) in stuck {
-            println!(
-                "client {} of {} at {} of {goal}: {:?}",
-                client.number, client.group, client.sequence, client.doing
-            );
+        let stuck = self.clients.iter().zip(goal).filter(|(client, goal)| client.sequence < *goal);
+        for (Client { number, group, sequence, doing, .. }, goal) in stuck {
+            println!("client {number} of {group} at {sequence} of {goal}: {doing:?}");
         }
-        for (id, group) in self.cluster.groups() {
-            println!("{id} {group:?}");
-        }
-        panic!("no progress after the storm");
+        self.cluster.fail("no progress after the storm");
     }
 
     fn step(&mut self) {
@@ -239,19 +233,14 @@ impl Storm {
         let mut members = Vec::new();
         for group in (0..=GROUPS).map(GroupId) {
             let asked = NodeId(self.random.u64(1..=NODES));
-            let answer = self.cluster.administer(asked, group, GroupOperation::Members {});
-            members.extend(answer.and_then(Result::ok).filter(|members| {
-                let named = members.incarnations.get(&node) == Some(&incarnation);
-                named && members.committed && members.outgoing.is_empty()
-            }));
+            let answer = self.cluster.members(asked, group);
+            members.extend(answer.filter(|members| is_replaced(members, node, incarnation)));
         }
         if members.len() <= GROUPS as usize {
             return;
         }
         // Who is down hears of it when it is up: in whatever order.
-        for by in self.cluster.ids() {
-            self.cluster.let_in(by, node);
-        }
+        let_in(&mut self.cluster, node);
         // Until it votes no other may be lost.
         let votes = |members: &GroupMembers| members.voters.contains(&node);
         if !self.cluster.is_refused(node) && members.iter().all(votes) {
@@ -319,7 +308,7 @@ impl Storm {
         if let Some(bytes) = self.cluster.replies.remove(&connection) {
             let reply = reply_of(&bytes);
             if reply.outcome == Outcome::Ok {
-                self.take_answer(i, reply.session, reply.answers.first());
+                self.take_answer(i, &reply);
             } else {
                 // Refused: it did not happen on this attempt. Asked again elsewhere, soon.
                 self.clients[i].asked = self.round.saturating_sub(PATIENCE - 5);
@@ -331,16 +320,11 @@ impl Storm {
         }
     }
 
-    fn take_answer(
-        &mut self,
-        i: usize,
-        session: SessionId,
-        answer: Option<&(sunstar::wire::client::Answer, Vec<u8>)>,
-    ) {
-        let client = &mut self.clients[i];
+    fn take_answer(&mut self, i: usize, reply: &Reply) {
+        let (client, answer) = (&mut self.clients[i], reply.answers.first());
         match client.doing {
             Doing::Opening => {
-                client.session = session;
+                client.session = reply.session;
                 client.sequence = 1;
                 client.doing = Doing::Appending;
             }
@@ -399,10 +383,8 @@ impl Storm {
             self.log_reads += status.log_reads;
             assert_eq!(status.divergences, 0, "{id}: a false alarm");
         }
-        for i in 0..self.clients.len() {
-            let mut reader =
-                super::client::Client::reader(90 + self.clients[i].number, self.clients[i].group);
-            let client = &self.clients[i];
+        for client in &self.clients {
+            let mut reader = super::client::Client::reader(90 + client.number, client.group);
             let value = reader.get(&mut self.cluster, &client.key).expect("appended to");
             let value = String::from_utf8(value).expect("text");
             for (record, length) in &client.acknowledged {
@@ -423,22 +405,13 @@ impl Client {
         match self.doing {
             Doing::Opening => encode_open_session(1, self.group, &mut bytes),
             Doing::Appending => {
-                let sequence = Sequence(self.sequence);
-                let record = self.record();
-                builder.push(&Operation {
-                    sequence,
-                    kind: OperationKind::Append,
-                    flags: 0,
-                    key: self.key.as_bytes(),
-                    value: record.as_bytes(),
-                    expected: &[],
-                });
+                let (sequence, record) = (Sequence(self.sequence), self.record());
+                let (key, value) = (self.key.as_bytes(), record.as_bytes());
+                let kind = OperationKind::Append;
+                builder.push(&Operation { sequence, kind, flags: 0, key, value, expected: &[] });
                 builder.encode_write(1, self.group, self.session, sequence, &mut bytes);
             }
-            Doing::Reading(_) => {
-                builder.push_get(self.key.as_bytes());
-                builder.encode_read(1, self.group, &mut bytes);
-            }
+            Doing::Reading(_) => read_frame(self.group, &self.key)(1, &mut bytes),
         }
         bytes
     }

@@ -33,9 +33,8 @@ impl Scene {
         }
         assert!(cluster.status(leader).snapshots > 0, "the log was trimmed");
         cluster.start(far);
-        let mut scene = Self { cluster, leader, far };
-        scene.cluster.sent.clear();
-        scene
+        cluster.sent.clear();
+        Self { cluster, leader, far }
     }
 
     /// Bytes that left for the far node since it was started.

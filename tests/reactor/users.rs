@@ -18,13 +18,8 @@ pub(super) fn change(cluster: &mut Cluster, node: NodeId, ticket: u8) {
     let Some((known, _)) = cluster.users.get(&node) else { return };
     let table =
         UserTable { version: known.version + 1, bytes: [&known.bytes[..], &[ticket]].concat() };
-    cluster.step(
-        node,
-        Input::AskMaster {
-            ticket: ticket.into(),
-            request: Box::new(MasterRequest::SetUsers(table)),
-        },
-    );
+    let request = Box::new(MasterRequest::SetUsers(table));
+    cluster.step(node, Input::AskMaster { ticket: ticket.into(), request });
 }
 
 pub(super) fn answers(cluster: &mut Cluster) -> Vec<(u8, Result<(), GroupError>)> {
@@ -72,10 +67,8 @@ fn storm(seed: u64) -> usize {
             for (id, (table, _)) in
                 cluster.users.iter().filter(|(_, it)| it.1 == Freshness::Current)
             {
-                assert!(
-                    done.iter().all(|it| table.bytes.contains(it)),
-                    "seed {seed}: {id} lacks one of {done:?}"
-                );
+                let has_all = done.iter().all(|it| table.bytes.contains(it));
+                assert!(has_all, "seed {seed}: {id} lacks one of {done:?}");
             }
         }
     }
@@ -95,10 +88,8 @@ fn a_change_waits_for_the_disks_of_a_majority() {
     cluster.keep_no_map = [NodeId(2), NodeId(3)].into();
     change(&mut cluster, NodeId(2), 7);
     cluster.run_rounds(3_000);
-    assert!(
-        all_agree(&mut cluster) && cluster.users[&NodeId(3)].0.bytes == [7],
-        "enforced all the same"
-    );
+    let is_enforced = all_agree(&mut cluster) && cluster.users[&NodeId(3)].0.bytes == [7];
+    assert!(is_enforced, "enforced all the same");
     assert_eq!(answers(&mut cluster), []);
 }
 

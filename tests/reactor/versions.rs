@@ -37,8 +37,7 @@ fn started_by_an_older_program(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(3, 2, 8 << 20, seed);
     cluster.older = (1..=3).map(NodeId).collect();
     cluster.restart_blank();
-    cluster.await_led(ROUNDS, 1);
-    cluster
+    cluster.led_within(ROUNDS, 1)
 }
 
 #[test]

@@ -13,7 +13,7 @@ use sunstar::base::{ConnectionId, Micros, NodeId, Time};
 use sunstar::client::core::{Action, Core};
 use sunstar::client::{Command, Options, Outcome};
 use sunstar::raft::Lease;
-use sunstar::sim::{ClientEvent, Fault, Spec, World};
+use sunstar::sim::{ClientEvent, Fault, FaultCounts, Spec, World};
 use sunstar_testbed::extent;
 
 /// A world with one client in it that does one thing after the other.
@@ -30,13 +30,8 @@ struct Trial {
 impl Trial {
     fn new(seed: u64, shape: Spec) -> Self {
         let core = Core::new(&shape.addresses(), Options { seed, ..Options::default() });
-        Self {
-            world: World::new(seed, shape),
-            core,
-            tickets: 0,
-            outstanding: BTreeSet::new(),
-            applied: BTreeMap::new(),
-        }
+        let world = World::new(seed, shape);
+        Self { world, core, tickets: 0, outstanding: BTreeSet::new(), applied: BTreeMap::new() }
     }
 
     /// Until `done`, at most so long.
@@ -221,7 +216,7 @@ fn connections_that_break_are_made_again() {
 }
 
 /// A storm of all that a seed chooses, or of one kind, then calm. Returns faults and the hash.
-fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::FaultCounts, u64) {
+fn storm(seed: u64, only: &[Fault]) -> (FaultCounts, u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut shape = Spec::small(if seed.is_multiple_of(4) { 5 } else { 3 }, 1 + (seed % 3) as u32);
     shape.cores.iter_mut().for_each(|cores| *cores = random.u16(1..=3));
@@ -281,9 +276,7 @@ fn storms_break_no_promise() {
 #[test]
 fn power_losses_tear_writes_and_take_names() {
     let storms = (1..6).map(|seed| storm(seed, &[Fault::PowerLoss, Fault::DiskHeld]).0);
-    let lost = |faults: sunstar::sim::FaultCounts| {
-        [faults.get(Fault::SectorTorn), faults.get(Fault::NameLost)]
-    };
+    let lost = |faults: FaultCounts| [faults.get(Fault::SectorTorn), faults.get(Fault::NameLost)];
     let [sectors, names] = storms.map(lost).fold([0, 0], |a, b| [a[0] + b[0], a[1] + b[1]]);
     assert!(sectors > 10 && names > 2, "{sectors} sectors, {names} names");
 }

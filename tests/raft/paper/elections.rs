@@ -152,10 +152,8 @@ fn a_new_leader_makes_itself_heard_at_once() {
     group.campaign(1);
     group.settle_but(|message| matches!(message.body, MessageBody::Append { .. }));
     group.lead(2);
-    assert_eq!(
-        (group.raft(1).leader(), group.raft(3).leader()),
-        (Some(NodeId(2)), Some(NodeId(2)))
-    );
+    let leaders = (group.raft(1).leader(), group.raft(3).leader());
+    assert_eq!(leaders, (Some(NodeId(2)), Some(NodeId(2))));
 }
 
 /// 5.2: "If the leader's term (included in its RPC) is at least as large as the candidate's current

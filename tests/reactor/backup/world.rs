@@ -46,10 +46,8 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let lease = (seed % 2 == 1).then_some(Lease { drift_percent: 10 });
-        let mut cluster = Cluster::with_leases(NODES, 2, 8 << 20, seed, lease);
-        cluster.await_led(2_000, 2);
         Self {
-            cluster,
+            cluster: Cluster::with_leases(NODES, 2, 8 << 20, seed, lease).led_within(2_000, 2),
             random: fastrand::Rng::with_seed(seed),
             is_stormy: false,
             forges_reads: false,
@@ -88,7 +86,7 @@ impl World {
     /// Writes about so many bytes into the first counter's slot.
     pub(super) fn fill(&mut self, bytes: usize) {
         let tag = &self.counters[0].key;
-        let group = self.cluster.map().group_of(Slot::of_key(tag.as_bytes()));
+        let group = self.cluster.group_of(tag);
         let keys: Vec<_> = (0..100).map(|number| format!("{{{tag}}}{number}")).collect();
         let mut client = Client::open(&mut self.cluster, 1, group);
         client.write_all(&mut self.cluster, &keys, &vec![7; bytes / keys.len()]);
@@ -184,10 +182,8 @@ impl World {
             _ => {
                 let some = self.counters.iter().filter(|_| self.random.u8(..4) == 0);
                 let slots = some.map(|counter| Slot::of_key(counter.key.as_bytes()).number());
-                PlacementOperation::Move {
-                    slots: slots.map(|slot| (slot, slot)).collect(),
-                    to: group,
-                }
+                let slots = slots.map(|slot| (slot, slot)).collect();
+                PlacementOperation::Move { slots, to: group }
             }
         };
         self.cluster.step(node, Input::Placement { ticket: 0, operation });
@@ -244,7 +240,7 @@ impl World {
     }
 }
 
-fn encode((replica, question): &(Replica, Request)) -> (NodeId, Vec<u8>) {
+pub(crate) fn encode((replica, question): &(Replica, Request)) -> (NodeId, Vec<u8>) {
     let mut frame = Vec::new();
     question.encode(0, replica.group, &mut frame);
     (replica.node, frame)

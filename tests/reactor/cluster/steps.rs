@@ -1,16 +1,38 @@
 //! Sequences of steps that many tests take.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
-use sunstar::reactor::{GroupMembers, GroupOperation, Input, PlacementOperation, Reactor};
+use sunstar::reactor::{
+    GroupMembers, GroupOperation, GroupStatus, Input, PlacementOperation, Reactor,
+};
 
 use super::{Cluster, G1};
 use crate::client::Client;
 
 impl Cluster {
     /// Runs until the first `groups` groups have leaders and every replica has applied its log.
-    pub(crate) fn once_led(mut self, groups: u32) -> Self {
-        self.await_led(1_000, groups);
+    pub(crate) fn once_led(self, groups: u32) -> Self {
+        self.led_within(1_000, groups)
+    }
+
+    /// Like `once_led`, but waits at most `rounds`.
+    pub(crate) fn led_within(mut self, rounds: usize, groups: u32) -> Self {
+        self.await_led(rounds, groups);
         self
+    }
+
+    /// Returns whether no running replica of a data group suspects that it has lost data.
+    pub(crate) fn is_certain(&self) -> bool {
+        self.groups().iter().all(|(_, group)| group.doubt.is_none())
+    }
+
+    /// Returns the group that owns `key` in the initial shard map.
+    pub(crate) fn group_of(&self, key: &str) -> GroupId {
+        self.map.group_of(Slot::of_key(key.as_bytes()))
+    }
+
+    /// Returns the status of a running node's replica of `group`, if it has one.
+    pub(crate) fn replica(&self, id: NodeId, group: GroupId) -> Option<GroupStatus> {
+        self.replicas(id).into_iter().find(|status| status.group == group)
     }
 
     pub(crate) fn run_rounds(&mut self, rounds: usize) {
@@ -112,9 +134,9 @@ impl Cluster {
 
     /// Sets the newest cluster version that the running nodes may adopt.
     pub(crate) fn hold_version(&mut self, version_max: ClusterVersion) {
-        self.ids()
-            .into_iter()
-            .for_each(|id| self.step(id, Input::CapClusterVersion { version_max }));
+        for id in self.ids() {
+            self.step(id, Input::CapClusterVersion { version_max });
+        }
     }
 
     /// Drops all traffic between two nodes, in both directions.

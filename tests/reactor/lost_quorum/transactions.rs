@@ -33,9 +33,8 @@ fn committed() -> Past {
 fn resolved(cluster: Cluster) -> Door {
     let mut door = door_before(cluster);
     for _ in 0..100 {
-        let up = door.cluster.ids().into_iter().filter(|&node| door.cluster.is_up(node));
-        let unfinished: Vec<_> =
-            up.flat_map(|node| door.cluster.reactor(node).open_txns()).collect();
+        let nodes = door.cluster.nodes.values();
+        let unfinished: Vec<_> = nodes.flat_map(|node| node.reactor.open_txns()).collect();
         if unfinished.is_empty() {
             return door;
         }
@@ -50,9 +49,8 @@ fn assert_outcome(mut cluster: Cluster, line: Option<&str>, values: &str) {
     let warnings = logged(Level::WARN, || {
         cluster.run_until(ROUNDS, |it| is_at_rest(it) && !history(it).is_empty());
     });
-    let told = warnings
-        .iter()
-        .filter_map(|it| it.strip_prefix("a transaction across groups may be left in part: "));
+    let prefix = "a transaction across groups may be left in part: ";
+    let told = warnings.iter().filter_map(|it| it.strip_prefix(prefix));
     let told: Vec<_> = told.filter_map(|it| it.split("; it began at").next()).collect();
     assert_eq!(told, Vec::from_iter(line));
     let epoch = history(&mut cluster).remove(0);

@@ -1,7 +1,6 @@
 //! Images stay within the node's room, and what they are for ends although all of the state is overwritten meanwhile.
 
 use sunstar::base::{AlignedBuf, ConnectionId, GroupId, NodeId, Slot, WallTime};
-use sunstar::reactor::PlacementOperation;
 use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
@@ -10,6 +9,7 @@ use sunstar_backup::{
 };
 
 use super::{G1, MIB, ONE, ROUNDS, THREE, restart_with, started, state};
+use crate::backup::world::encode;
 use crate::client::Client;
 use crate::cluster::Cluster;
 
@@ -44,17 +44,8 @@ impl Scene {
             client.put(&mut cluster, key, &VALUE);
         }
         let members = cluster.holders(G1);
-        Self {
-            cluster,
-            members,
-            memory,
-            client,
-            keys,
-            written: 0,
-            awaited: None,
-            peak: 0,
-            requests: 0,
-        }
+        let (written, peak, requests) = (0, 0, 0);
+        Self { cluster, members, memory, client, keys, written, awaited: None, peak, requests }
     }
 
     fn round(&mut self) {
@@ -114,15 +105,12 @@ impl BackupIo for Scene {
     }
 
     fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
-        let ask = |(replica, question): &(Replica, Request)| {
-            let mut frame = Vec::new();
-            question.encode(0, replica.group, &mut frame);
-            let reply = self.ask(replica.node, frame);
-            Response::from_reply(
-                &parse_reply(&scan_trusted(&reply).expect("a frame")).expect("a reply"),
-            )
+        let ask = |(node, request)| {
+            let reply = self.ask(node, request);
+            let frame = scan_trusted(&reply).expect("a frame");
+            Response::from_reply(&parse_reply(&frame).expect("a reply"))
         };
-        questions.iter().map(ask).collect()
+        questions.iter().map(encode).map(ask).collect()
     }
 
     fn store(&mut self, _: u64, _: Vec<u8>) -> Result<(), BackupError> {
@@ -155,11 +143,9 @@ fn a_slot_moves_off_a_full_node_while_it_is_written_over() {
         restart_with(&mut cluster, node, 64 * MIB);
     }
     let mut tags = (0..).map(|it| format!("{{{it}}}"));
-    let tag = tags.find(|tag| cluster.map().group_of(Slot::of_key(tag.as_bytes())) == G1);
-    let tag = tag.expect("the group has slots");
-    let slot = Slot::of_key(tag.as_bytes()).number();
+    let tag = tags.find(|tag| cluster.group_of(tag) == G1).expect("the group has slots");
     let mut scene = Scene::new(cluster, 8 * MIB, &tag, 7 * MIB);
-    scene.cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: TAKER });
+    scene.cluster.move_slot(Slot::of_key(tag.as_bytes()), TAKER);
     scene.run_until(&takers, |cluster| cluster.brief(ONE)[0].keys == 0);
     let arrived: u64 = scene.cluster.brief(takers[0]).iter().map(|it| it.keys).sum();
     assert_eq!(arrived, scene.keys.len() as u64);

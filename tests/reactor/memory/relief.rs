@@ -11,9 +11,7 @@ const MEMORY: u64 = 8 * MIB;
 fn time_until_refused(cluster: &mut Cluster, writer: &mut Writer) -> Micros {
     let mut began = cluster.now;
     loop {
-        let connection = writer.send(cluster, 100 * KIB);
-        cluster.run_until(ROUNDS, |cluster| cluster.replies.contains_key(&connection));
-        match writer.hear(&cluster.replies.remove(&connection).expect("it came")) {
+        match writer.try_make(cluster, 100 * KIB) {
             Some(true) => began = cluster.now,
             Some(false) => return cluster.now.since(began),
             None => assert!(cluster.now.since(began) < Micros::from_secs(4), "it waits for ever"),
@@ -25,13 +23,9 @@ fn time_until_refused(cluster: &mut Cluster, writer: &mut Writer) -> Micros {
 fn slots_leave_a_group_whose_nodes_are_full() {
     let (mut cluster, mut writer) = with_writer(4, 4, MEMORY);
     let count = writer.fill(&mut cluster, 400);
-    let map = cluster.map_of(ONE);
-    let [from, to] = [G1, G2].map(|group| map.group(group).expect("listed").members.clone());
-    assert_eq!(
-        from.iter().filter(|node| to.contains(node)).count(),
-        2,
-        "they hold each slot twice"
-    );
+    let [from, to] = [G1, G2].map(|group| cluster.mapped_members(ONE, group));
+    let shared_nodes = from.iter().filter(|node| to.contains(node)).count();
+    assert_eq!(shared_nodes, 2, "they hold each slot twice");
     cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(0, 4_095)], to: G2 });
     cluster.run_until(5 * ROUNDS, |cluster| {
         let mut nodes = cluster.ids().into_iter();

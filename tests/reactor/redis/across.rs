@@ -85,16 +85,11 @@ fn a_script_follows_its_keys_and_runs_once() {
     door.say(client, "SET b c\r\nSET c 10");
     let chase = "EVAL \"redis.call('incr', KEYS[1]) return redis.call('incr', redis.call('get', 'b'))\" 1 a";
     assert_eq!(door.say(client, &format!("{chase}\r\n{chase}\r\nGET a")), ":11 :12 $1 2");
-    let session = door.say(client, "SESSION OPEN");
-    let once = format!("ONCE a {} 1 {chase}", session.rsplit(' ').next().expect("a token"));
-    assert_eq!(
-        door.say(client, &format!("{once}\r\n{once}\r\nMULTI\r\n{chase}\r\nEXEC")),
-        ":13 :13 +OK +QUEUED *1 :14"
-    );
-    let failed = door.say(
-        client,
-        "EVAL \"redis.call('del', 'a', 'b') redis.call('lpop', 'c')\" 0\r\nEXISTS a b",
-    );
+    let once = format!("ONCE a {} 1 {chase}", door.open_session(client));
+    let replies = door.say(client, &format!("{once}\r\n{once}\r\nMULTI\r\n{chase}\r\nEXEC"));
+    assert_eq!(replies, ":13 :13 +OK +QUEUED *1 :14");
+    let commands = "EVAL \"redis.call('del', 'a', 'b') redis.call('lpop', 'c')\" 0\r\nEXISTS a b";
+    let failed = door.say(client, commands);
     assert!(
         failed.starts_with("-WRONGTYPE") && failed.ends_with(":0"),
         "as in Redis, its writes stay: {failed}"
@@ -103,8 +98,7 @@ fn a_script_follows_its_keys_and_runs_once() {
 
 #[test]
 fn opposed_transactions_and_local_writes_all_get_through() {
-    let mut door = Door::atomic(3);
-    let clients: Vec<_> = (1..=12).map(|client| door.connect(client)).collect();
+    let (mut door, clients) = Door::atomic(3).with_clients::<12>();
     for (at, &client) in clients.iter().enumerate() {
         let [one, two, three] =
             [0, 1, 2].map(|step| ["a", "b", "c"][(at + step * (1 + at % 2)) % 3]);
@@ -172,10 +166,8 @@ fn a_read_of_several_groups_sees_one_moment() {
 #[test]
 fn a_waiter_of_one_group_is_served_as_soon_as_its_other_slot_is_free() {
     for wait in ["BLPOP f b 0", "BLMOVE b f LEFT LEFT 0"] {
-        let mut door = Door::atomic(1);
-        let group_of = |key: &[u8]| door.cluster.map().group_of(Slot::of_key(key));
-        assert_eq!(group_of(b"f"), group_of(b"b"));
-        let (waiter, other) = (door.connect(1), door.connect(2));
+        let (mut door, [waiter, other]) = Door::atomic(1).with_clients();
+        assert_eq!(door.cluster.group_of("f"), door.cluster.group_of("b"));
         assert_eq!(door.say_briefly(waiter, wait), "");
         door.say_briefly(other, "MULTI\r\nSET a 1\r\nGET {f}x\r\nRPUSH b e\r\nEXEC");
         assert!(door.hear(waiter).ends_with("$1 e"), "{wait}");
@@ -190,11 +182,8 @@ fn nothing_is_split_whatever_version_a_gateway_believes_in() {
     let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
     door.gateway.commit_cross_group();
     let client = door.connect(1);
-    door.ask_and_pass(client, "MSET a 1 b 2", 5_500);
-    assert!(
-        door.heard(client)
-            .starts_with("-TRYAGAIN atomic work across groups needs cluster version 4")
-    );
+    let reply = door.say_within(client, "MSET a 1 b 2", 5_500);
+    assert!(reply.starts_with("-TRYAGAIN atomic work across groups needs cluster version 4"));
     assert_eq!(door.say(client, "DBSIZE"), ":0");
 }
 
@@ -213,10 +202,8 @@ fn a_reactor_advises_splitting_only_once_it_knows_that_the_version_is_too_low() 
 #[test]
 fn blocking_commands_wait_for_keys_of_several_groups() {
     let (mut door, [waiter, other]) = Door::atomic(1).with_clients();
-    assert_eq!(
-        door.say(waiter, "BLMOVE a b UP LEFT 0\r\nBLMOVE a b LEFT LEFT 0.2"),
-        "-ERR syntax error *-1"
-    );
+    let replies = door.say(waiter, "BLMOVE a b UP LEFT 0\r\nBLMOVE a b LEFT LEFT 0.2");
+    assert_eq!(replies, "-ERR syntax error *-1");
     assert_eq!(door.say(waiter, "BLPOP a b 1e30"), "-ERR timeout is out of range");
     for (wait, reply) in [("BRPOPLPUSH a b 0", "$1 x"), ("BLMPOP 0 2 c a LEFT", "*2 $1 a *1 $1 x")]
     {
@@ -228,8 +215,7 @@ fn blocking_commands_wait_for_keys_of_several_groups() {
 
 #[test]
 fn transactions_on_the_same_slots_share_their_rounds_but_not_their_failures() {
-    let mut door = Door::atomic(1);
-    let clients: Vec<_> = (1..=40).map(|client| door.connect(client)).collect();
+    let (mut door, clients) = Door::atomic(1).with_clients::<40>();
     for &client in &clients {
         door.ask(client, TRANSFER);
     }

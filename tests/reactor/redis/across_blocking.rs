@@ -1,7 +1,6 @@
 //! `XREAD BLOCK`, and blocking commands in `ONCE`, on keys of several groups. `a`, `b` and `c` lie in three, `f` in that of `b`.
 
 use sunstar::base::{NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 use sunstar::resp::View;
 
 use crate::front_door::Door;
@@ -17,20 +16,16 @@ fn entry(key: &str, id: &str) -> String {
 fn a_reader_of_streams_gets_what_is_added_and_locks_nothing_meanwhile() {
     let (mut door, [reader, writer]) = Door::atomic(1).with_clients();
     door.say(reader, "SELECT 3");
-    door.say(
-        writer,
-        "SELECT 3\r\nXADD a 1-1 f v\r\nXADD b 2-1 f v\r\nXADD b 3-1 f v\r\nXDEL b 3-1",
-    );
+    let setup = "SELECT 3\r\nXADD a 1-1 f v\r\nXADD b 2-1 f v\r\nXADD b 3-1 f v\r\nXDEL b 3-1";
+    door.say(writer, setup);
     door.say_briefly(reader, "XREAD BLOCK 0 STREAMS a b c $ $ $\r\nXLEN c");
     door.frames.clear();
     assert_eq!(door.hear_after(reader, 2_000), "");
     assert!(door.has_sent(b"XREAD") && !door.has_sent(b"CROSS"));
     door.say_briefly(writer, "MULTI\r\nXADD c 1-1 f v\r\nXADD b 4-1 f v\r\nEXEC");
     assert_eq!(door.hear(reader), format!("*2 {} {} :1", entry("b", "4-1"), entry("c", "1-1")));
-    assert_eq!(
-        door.say(reader, "XREAD COUNT 1 BLOCK 0 STREAMS a b $ 0"),
-        format!("*1 {}", entry("b", "2-1"))
-    );
+    let reply = door.say(reader, "XREAD COUNT 1 BLOCK 0 STREAMS a b $ 0");
+    assert_eq!(reply, format!("*1 {}", entry("b", "2-1")));
 }
 
 #[test]
@@ -39,10 +34,8 @@ fn a_reader_that_keeps_copies_is_told_of_every_stream_that_it_has_named() {
     let told = |key: &str| format!(">2 $10 invalidate *1 $1 {key}");
     door.say(reader, "HELLO 3\r\nCLIENT TRACKING ON OPTIN");
     door.pass(100);
-    assert_eq!(
-        door.say_briefly(reader, "CLIENT CACHING YES\r\nXREAD BLOCK 0 STREAMS a b $ $"),
-        "+OK"
-    );
+    let replies = door.say_briefly(reader, "CLIENT CACHING YES\r\nXREAD BLOCK 0 STREAMS a b $ $");
+    assert_eq!(replies, "+OK");
     door.say_briefly(writer, "XADD a 1-1 f v");
     assert!(door.hear(reader).starts_with("%1 $1 a"));
     for (key, id) in [("b", 2), ("a", 3)] {
@@ -83,8 +76,8 @@ fn a_reader_that_waits_is_not_disturbed_by_another_type_or_by_a_move() {
     assert_eq!(door.say_briefly(reader, "XREAD BLOCK 0 STREAMS a b $ $"), "");
     door.say_briefly(writer, "SET a text");
     assert_eq!(door.hear(reader), "");
-    let (slot, to) = (Slot::of_key(b"a").number(), door.cluster.map().group_of(Slot::of_key(b"b")));
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(slot, slot)], to });
+    let (slot, to) = (Slot::of_key(b"a"), door.cluster.group_of("b"));
+    door.cluster.move_slot(slot, to);
     door.pass(2_000);
     let map = door.cluster.map_of(NodeId(1));
     assert_eq!(map.group_of(Slot::of_key(b"a")), to);
@@ -103,10 +96,8 @@ fn a_transaction_at_the_start_of_a_wait_is_read_whole_or_not_at_all() {
     door.say_briefly(writer, "MULTI\r\nXADD a 1-1 f v\r\nXADD b 1-1 f v\r\nEXEC");
     door.pass(4_000);
     door.say_briefly(writer, "XADD b 2-1 f v");
-    let (whole, next) = (
-        format!("*2 {} {}", entry("a", "1-1"), entry("b", "1-1")),
-        format!("*1 {}", entry("b", "2-1")),
-    );
+    let whole = format!("*2 {} {}", entry("a", "1-1"), entry("b", "1-1"));
+    let next = format!("*1 {}", entry("b", "2-1"));
     let heard = door.hear(reader);
     assert!(heard == whole || heard == next, "{heard}");
 }
@@ -114,6 +105,7 @@ fn a_transaction_at_the_start_of_a_wait_is_read_whole_or_not_at_all() {
 #[test]
 fn a_wait_in_once_pops_once_and_a_copy_gets_its_reply() {
     let (list, set) = ("RPUSH b x y", "ZADD b 1 x 2 y");
+    let added = format!("*1 {}", entry("b", "1-1"));
     for (key, wait, push, reply) in [
         ("a", "BLPOP c b 0", list, "*2 $1 b $1 x"),
         ("a", "BRPOP b 0", list, "*2 $1 b $1 y"),
@@ -122,12 +114,7 @@ fn a_wait_in_once_pops_once_and_a_copy_gets_its_reply() {
         ("f", "BRPOPLPUSH b f 0", list, "$1 y"),
         ("c", "BLMPOP 0 2 a b LEFT", list, "*2 $1 b *1 $1 x"),
         ("a", "BZPOPMIN a b 0", set, "*3 $1 b $1 x $1 1"),
-        (
-            "c",
-            "XREAD BLOCK 0 STREAMS a b $ $",
-            "XADD b 1-1 f v",
-            &format!("*1 {}", entry("b", "1-1")),
-        ),
+        ("c", "XREAD BLOCK 0 STREAMS a b $ $", "XADD b 1-1 f v", &added),
     ] {
         let (mut door, [waiter, other]) = Door::atomic(1).with_clients();
         let (copy, token) = (door.connect(3), door.open_session(other));
@@ -162,11 +149,8 @@ fn only_the_timeout_of_a_wait_in_once_is_remembered_as_nothing() {
         assert!(door.say_briefly(other, &info).ends_with("sequences *0"), "{wait}");
         assert_eq!(door.hear_after(waiter, 200), "*-1", "{wait}");
         door.say(other, "RPUSH b x\r\nRPUSH {a}b x");
-        assert_eq!(
-            door.say_briefly(other, &format!("{once}\r\nEXISTS b {{a}}b")),
-            "*-1 :2",
-            "{wait}"
-        );
+        let replies = door.say_briefly(other, &format!("{once}\r\nEXISTS b {{a}}b"));
+        assert_eq!(replies, "*-1 :2", "{wait}");
     }
 }
 

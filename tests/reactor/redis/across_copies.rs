@@ -28,15 +28,13 @@ fn replicas_with_copies(door: &Door) -> usize {
 fn a_script_leaves_no_copy_however_it_ends() {
     let (mut door, client) = with_large_keys(three_groups());
     door.cluster.set_limits(Limits { work_max: 1_000_000, ..Limits::STANDARD });
+    let huge = "redis.call('setrange', 'a', 100000000, 'x') redis.call('bitop', 'not', 'a', 'a')";
     for (end, reply) in [
         ("return 1", ":1"),
         ("error('no')", "-ERR"),
         (LIMIT, "-ERR the key has"),
         ("while true do end", "-ERR Script exceeded"),
-        (
-            "redis.call('setrange', 'a', 100000000, 'x') redis.call('bitop', 'not', 'a', 'a')",
-            "-ERR",
-        ),
+        (huge, "-ERR"),
         // It begins again with all slots locked.
         ("return redis.call('dbsize')", ":2"),
         (&format!("redis.call('dbsize') {LIMIT}"), "-ERR the key has"),

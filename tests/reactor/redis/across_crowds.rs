@@ -7,6 +7,7 @@ use fastrand::Rng;
 use sunstar::base::{ConnectionId, NodeId};
 
 use super::across_pipelines::lines;
+use super::across_time::integers;
 use super::rivals::{
     QUIET, Repeater, begin_move, cluster, interrupt, multi, owner, repeat, three_groups, warmed,
 };
@@ -90,12 +91,10 @@ fn a_lock_that_lasts_does_not_stop_a_stranger() {
 
 #[test]
 fn work_on_a_contested_key_takes_no_stranger_from_other_groups() {
-    let mut door = three_groups();
-    let clients = [1; 3].map(|node| door.connect_to(node));
+    let (mut door, clients) = three_groups().with_clients_at([1; 3]);
     interrupt(&mut door, "MSET a 0 b 0", 3);
-    for (client, command) in
-        clients.into_iter().zip(["MSET c 1 b 1", "MSET c 2 b 2", "MSET {c}1 1 {a}1 1"])
-    {
+    let commands = ["MSET c 1 b 1", "MSET c 2 b 2", "MSET {c}1 1 {a}1 1"];
+    for (client, command) in clients.into_iter().zip(commands) {
         door.ask(client, command);
     }
     door.pass(QUIET);
@@ -173,7 +172,7 @@ struct Call {
     keys: Vec<u32>,
     /// The rounds in which it was sent and answered.
     span: (usize, usize),
-    values: Vec<u64>,
+    values: Vec<i64>,
 }
 
 #[test]
@@ -203,10 +202,7 @@ fn record(seed: u64, keys: u32) -> Vec<Call> {
             let count = if *is_atomic { 7 } else { 5 };
             if let Some(replies) = door.take_replies(*client, count) {
                 let call = pending.take().expect("it was sent");
-                let values: Vec<_> = replies
-                    .split(' ')
-                    .filter_map(|it| it.strip_prefix(':')?.parse().ok())
-                    .collect();
+                let values = integers(&replies);
                 assert_eq!(values.len(), 5, "{replies}");
                 calls.push(Call { span: (call.span.0, round), values, ..call });
             }
@@ -214,12 +210,8 @@ fn record(seed: u64, keys: u32) -> Vec<Call> {
                 let keys: Vec<_> = (0..5).map(|it| random.u32(..keys / 5) * 5 + it).collect();
                 let commands = lines(0..5, |at| format!("INCR {}", keys[at]));
                 door.ask(*client, &if *is_atomic { multi(&commands) } else { commands });
-                *pending = Some(Call {
-                    is_atomic: *is_atomic,
-                    keys,
-                    span: (round, 0),
-                    values: Vec::new(),
-                });
+                let (span, values) = ((round, 0), Vec::new());
+                *pending = Some(Call { is_atomic: *is_atomic, keys, span, values });
             }
         }
         if clients.iter().all(|it| it.2.is_none()) {

@@ -59,8 +59,7 @@ fn each_other_group_gets_one_prepare_and_one_commit() {
 
 #[test]
 fn clients_share_a_commit_if_they_have_a_group_in_common() {
-    let mut door = three_groups();
-    let clients = [door.connect_to(1), door.connect_to(1), door.connect_to(1)];
+    let (mut door, clients) = three_groups().with_clients_at([1; 3]);
     door.call(clients[0], "MSET a 0 b 0 c 0");
     door.pass(QUIET);
     door.frames.clear();
@@ -74,8 +73,7 @@ fn clients_share_a_commit_if_they_have_a_group_in_common() {
 #[test]
 fn clients_that_come_behind_two_commits_share_the_next_unless_those_wait_for_a_lock() {
     for is_locked in [false, true] {
-        let mut door = three_groups();
-        let clients: Vec<_> = (0..9).map(|_| door.connect_to(1)).collect();
+        let (mut door, clients) = three_groups().with_clients_at([1; 9]);
         door.call(clients[0], "MSET a 0 b 0");
         if is_locked {
             interrupt(&mut door, "MSET {a}0 0 {b}0 0 {b}1 0", 3);
@@ -158,10 +156,8 @@ fn the_scripts_of_a_pipeline_run_in_their_groups() {
 fn a_script_that_fails_in_its_group_keeps_its_writes_and_stops_no_other() {
     let (mut door, [client]) = three_groups().with_clients_at([1]);
     let source = "local n = redis.call('incr', KEYS[1]) if n == 1 then return n end return redis.error_reply('MINE no')";
-    assert_eq!(
-        door.call(client, &pipeline(source, "a b b c c f")),
-        ":1 :1 -MINE no :1 -MINE no :1"
-    );
+    let replies = door.call(client, &pipeline(source, "a b b c c f"));
+    assert_eq!(replies, ":1 :1 -MINE no :1 -MINE no :1");
     assert_eq!(door.call(client, "MGET a b c f"), "*4 $1 1 $1 2 $1 2 $1 1");
 }
 
@@ -201,10 +197,8 @@ fn the_time_never_goes_back_between_the_scripts_on_a_key() {
         if now < tonumber(redis.call('get', KEYS[1]) or 0) then return redis.error_reply('BACK') end \
         redis.call('set', KEYS[1], string.format('%.0f', now)) return 1";
     let mut door = three_groups();
-    let mut clients: Vec<_> = [(1, "a b c f"), (2, "b"), (3, "c"), (2, "f"), (3, "f c b a")]
-        .iter()
-        .map(|&(node, keys)| Repeater::start(&mut door, node, &pipeline(source, keys)))
-        .collect();
+    let mut clients = [(1, "a b c f"), (2, "b"), (3, "c"), (2, "f"), (3, "f c b a")]
+        .map(|(node, keys)| Repeater::start(&mut door, node, &pipeline(source, keys)));
     door.frames.clear();
     repeat(&mut door, &mut clients, 1_500);
     assert!(door.has_sent(b"GROUPED") && !door.has_sent(b"\0ASK"));

@@ -36,13 +36,8 @@ fn a_command_meets_a_lock_on_its_second_key() {
         for command in
             ["MGET f b", "MSET f 7 b 7", "DEL f b", "RENAME f b", "choose f b b", "add c b"]
         {
-            meet(
-                &mut door,
-                "MSET b 10 f 20",
-                "MULTI; INCR a; INCR b; EXEC",
-                &["GET a", command],
-                STRINGS,
-            );
+            let increments = "MULTI; INCR a; INCR b; EXEC";
+            meet(&mut door, "MSET b 10 f 20", increments, &["GET a", command], STRINGS);
         }
     }
 }
@@ -127,10 +122,8 @@ fn a_key_does_not_expire_under_a_transaction_that_keeps_it() {
             door.unstall_after(QUIET);
             let (kept, seen) = (door.await_replies(keeper, 4), door.await_replies(reader, 2));
             let left = door.say(reader, "EXISTS b");
-            assert!(
-                kept.ends_with(&left) && seen.ends_with(&left),
-                "step {step}: {kept}; {seen}; {left}"
-            );
+            let all_agree = kept.ends_with(&left) && seen.ends_with(&left);
+            assert!(all_agree, "step {step}: {kept}; {seen}; {left}");
         }
     }
 }
@@ -154,10 +147,8 @@ fn a_scan_finds_locked_keys_and_those_of_an_answered_transaction() {
                 page.split(' ').nth(2).expect("a cursor").clone_into(&mut cursor);
                 found += &page;
             }
-            assert!(
-                found.contains('c') && (found.contains('b') || !is_answered),
-                "step {step}: {found}"
-            );
+            let is_complete = found.contains('c') && (found.contains('b') || !is_answered);
+            assert!(is_complete, "step {step}: {found}");
             door.stalled.clear();
             door.settle();
         }

@@ -46,14 +46,8 @@ fn a_runaway_is_killed_from_any_node_and_leaves_no_write_and_no_lock() {
 fn a_script_is_spared_until_it_is_overdue() {
     let (mut door, operator) = with_threshold(400);
     let runner = door.connect_to(2);
-    assert_eq!(
-        door.say_within(
-            runner,
-            &eval("for n = 1, 60 do redis.call('INCR', 'item:' .. n) end", "a b"),
-            QUIET
-        ),
-        ""
-    );
+    let script = eval("for n = 1, 60 do redis.call('INCR', 'item:' .. n) end", "a b");
+    assert_eq!(door.say_within(runner, &script, QUIET), "");
     assert_eq!(door.call(operator, "SCRIPT KILL"), NOT_BUSY);
     assert_eq!(door.heard(runner), "$-1");
 

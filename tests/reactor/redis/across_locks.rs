@@ -40,13 +40,8 @@ fn commands_that_meet_a_lock_run_before_a_later_transaction() {
         for step in STEPS {
             interrupt(&mut door, &multi("INCR a; APPEND b ''; INCR c"), step);
             let clients = [1, 2, 1, 2, 2].map(|node| door.connect_to(node));
-            let writes = [
-                "APPEND b 1",
-                "APPEND b 2",
-                "APPEND b 3",
-                "APPEND b 4",
-                &multi("INCR d; APPEND b 5"),
-            ];
+            let transaction = multi("INCR d; APPEND b 5");
+            let writes = ["APPEND b 1", "APPEND b 2", "APPEND b 3", "APPEND b 4", &transaction];
             for (client, write) in clients.into_iter().zip(writes) {
                 door.ask_and_pass(client, write, 10);
             }
@@ -56,10 +51,8 @@ fn commands_that_meet_a_lock_run_before_a_later_transaction() {
             let lengths =
                 replies.each_ref().map(|it| it.rsplit_once(':').map_or("none", |it| it.1));
             // One release wakes all commands, so those of different gateways race.
-            assert!(
-                lengths[0] < lengths[2] && lengths[1] < lengths[3] && lengths[4] == "5",
-                "step {step}: {lengths:?}"
-            );
+            let in_order = lengths[0] < lengths[2] && lengths[1] < lengths[3] && lengths[4] == "5";
+            assert!(in_order, "step {step}: {lengths:?}");
             door.say(clients[0], "DEL b");
         }
     }
@@ -87,22 +80,14 @@ fn a_dead_gateway_delays_only_the_keys_that_it_has_named() {
         for step in STEPS {
             let clients = [warm_client(&mut door, 3), door.connect_to(3)];
             door.ask(clients[0], &multi(&WRITES.replace('#', &format!("whole{step}"))));
-            door.ask(
-                clients[1],
-                &WRITES.replace('#', &format!("piped{step}")).replace("; ", "\r\n"),
-            );
+            let pipeline = WRITES.replace('#', &format!("piped{step}")).replace("; ", "\r\n");
+            door.ask(clients[1], &pipeline);
             door.pass(step);
             door.kill_gateway(NodeId(3), step % 2 == 0);
             door.pass(5);
-            assert_eq!(
-                door.say_within(
-                    bystander,
-                    "EXISTS a b c d f\r\nINCR b\r\nMSET a 1 c 1\r\nDEL a b c",
-                    2 * QUIET
-                ),
-                ":0 :1 +OK :3",
-                "step {step}"
-            );
+            let commands = "EXISTS a b c d f\r\nINCR b\r\nMSET a 1 c 1\r\nDEL a b c";
+            let replies = door.say_within(bystander, commands, 2 * QUIET);
+            assert_eq!(replies, ":0 :1 +OK :3", "step {step}");
             door.start_gateway(NodeId(3));
         }
         let since = door.now_ms();
@@ -110,10 +95,8 @@ fn a_dead_gateway_delays_only_the_keys_that_it_has_named() {
             let remove =
                 |name| "DEL {a}# {b}# {c}# {d}# {f}#".replace('#', &format!("{name}{step}"));
             let [whole, piped] = ["whole", "piped"].map(|name| door.call(bystander, &remove(name)));
-            assert!(
-                [":0", ":5"].contains(&&*whole) && piped.starts_with(':'),
-                "step {step}: {whole}, {piped}"
-            );
+            let is_atomic = [":0", ":5"].contains(&&*whole) && piped.starts_with(':');
+            assert!(is_atomic, "step {step}: {whole}, {piped}");
         }
         assert!(door.now_ms() - since < 3_000, "its own keys took {} ms", door.now_ms() - since);
     }

@@ -18,9 +18,7 @@ fn overfull(keys: &[String]) -> (Door, ConnectionId) {
     for tag in ["a", "b", "c"] {
         door.say(client, &format!("SETRANGE {{{tag}}}ballast 2000000 x"));
     }
-    door.cluster.crash(NODE);
-    door.cluster.memory_max = 1 << 20;
-    door.cluster.start(NODE);
+    door.cluster.restart_with_memory(1 << 20);
     door.restart(false);
     door.pass(2_000);
     let client = door.connect(2);

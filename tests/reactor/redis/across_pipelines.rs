@@ -181,7 +181,7 @@ fn a_group_that_does_not_answer_costs_a_pipeline_one_wait() {
 #[test]
 fn a_script_that_uses_other_slots_of_its_group_is_not_confined_by_a_lock() {
     let (mut door, client) = Door::atomic(1).with_client();
-    let group_of = |key: &str| door.cluster.map().group_of(Slot::of_key(key.as_bytes()));
+    let group_of = |key: &str| door.cluster.group_of(key);
     let near =
         (0..100).map(|number| format!("k{number}")).find(|key| group_of(key) == group_of("a"));
     let script = format!("EVAL \"return redis.call('incr', '{}')\" 1 a", near.unwrap());

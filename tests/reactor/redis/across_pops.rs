@@ -35,8 +35,7 @@ fn no_pop_passes_over_a_queue_that_was_filled_with_the_later_one() {
 
 #[test]
 fn workers_share_their_rounds_and_go_on_to_the_next_queue() {
-    let mut door = Door::atomic(1);
-    let workers: Vec<_> = (1..=20).map(|number| door.connect(number)).collect();
+    let (mut door, workers) = Door::atomic(1).with_clients::<20>();
     door.say(workers[0], &format!("RPUSH b x\r\nRPUSH c{}", " y".repeat(19)));
     for &worker in &workers {
         door.ask(worker, "BLPOP a b c 0.001");

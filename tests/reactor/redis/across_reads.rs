@@ -34,10 +34,8 @@ fn a_key_that_changes_groups_is_seen_once() {
 #[test]
 fn so_is_one_that_is_renamed_between_two_steps_in_one_group() {
     let (mut door, client) = Door::atomic_of(1, ClusterVersion::NEWEST).with_client();
-    door.say(
-        client,
-        "SET a 1\r\nEVAL \"for i = 1, 21000 do redis.call('set', '{c}' .. i, 1) end\" 1 c",
-    );
+    let setup = "SET a 1\r\nEVAL \"for i = 1, 21000 do redis.call('set', '{c}' .. i, 1) end\" 1 c";
+    door.say(client, setup);
     check_renames(&mut door, "KEYS ?", &["*1 $1 a", "*1 $1 b"]);
     assert_eq!(door.gateway.cross_group_totals().committed, 0);
 }

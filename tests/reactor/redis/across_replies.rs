@@ -10,10 +10,8 @@ use crate::front_door::Door;
 fn fill(door: &mut Door, client: ConnectionId, tags: &str, count: usize, bytes: usize) -> String {
     let key = |number: usize| format!("{{{}}}{number}", &tags[number % tags.len()..][..1]);
     let numbers = 0..count * tags.len();
-    door.call(
-        client,
-        &lines(numbers.clone(), |it| format!("SETRANGE {} {} x", key(it), bytes - 1)),
-    );
+    let writes = lines(numbers.clone(), |it| format!("SETRANGE {} {} x", key(it), bytes - 1));
+    door.call(client, &writes);
     door.frames.clear();
     lines(numbers, |it| format!("GET {}", key(it)))
 }

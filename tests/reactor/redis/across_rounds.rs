@@ -54,10 +54,8 @@ fn requests_that_depend_on_no_reply_take_two_rounds() {
 fn a_script_with_declared_keys_takes_a_read_and_two_rounds_from_its_first_run() {
     let (mut door, client) = door_after(&["RPUSH b 1 2 3 4 5 6 7 8 9 10 11 12 13"]);
     for moved in [":10", ":3"] {
-        assert_eq!(
-            count_both(&mut door, client, &format!("{FETCH} 3 a b c")),
-            (moved.into(), 2, 1)
-        );
+        let counted = count_both(&mut door, client, &format!("{FETCH} 3 a b c"));
+        assert_eq!(counted, (moved.into(), 2, 1));
     }
     assert_eq!(door.say(client, "SCARD c\r\nLLEN b"), ":13 :0");
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 use sunstar::kv::Limits;
 
+use super::across_time::integers;
 use super::rivals::{
     QUIET, Repeater, doors, doors_with_clients, interrupt, multi, owner, repeat, three_groups,
     warm_client,
@@ -149,10 +150,8 @@ fn a_loop_over_a_large_value_takes_few_rounds() {
     assert_eq!(door.count_sent(b"\0PART"), 0, "one command is not worth fetching it");
     let source = "local sum = 0 for i = 1, math.huge do local n = redis.call('lpop', 'b') \
         if not n then return sum end sum = sum + n redis.call('sadd', 'c', n) end";
-    assert_eq!(
-        door.call(client, &format!("{}\r\nSCARD c\r\nEXISTS b", eval(source, "b c"))),
-        ":200009999 :19999 :0"
-    );
+    let replies = door.call(client, &format!("{}\r\nSCARD c\r\nEXISTS b", eval(source, "b c")));
+    assert_eq!(replies, ":200009999 :19999 :0");
     assert!(door.count_sent(b"\0ASK") < 100, "{}", door.count_sent(b"\0ASK"));
 }
 
@@ -168,10 +167,8 @@ fn a_script_runs_again_if_a_leader_has_lost_its_copy() {
         door.ask_and_pass(client, &eval(source, "a b"), step);
         door.cluster.hand_over(leader);
         assert_eq!(door.await_replies(client, 1), "$-1");
-        assert_eq!(
-            door.call(client, "LLEN a\r\nSCARD b\r\nSORT a STORE c\r\nSINTERCARD 2 b d"),
-            ":12 :19988 :12 :0"
-        );
+        let replies = door.call(client, "LLEN a\r\nSCARD b\r\nSORT a STORE c\r\nSINTERCARD 2 b d");
+        assert_eq!(replies, ":12 :19988 :12 :0");
         let check = "for _, n in ipairs(redis.call('lrange', 'a', 0, -1)) do assert(redis.call('sadd', 'b', n) == 1) end";
         assert_eq!(door.call(client, &eval(check, "a b")), "$-1");
     }
@@ -180,18 +177,16 @@ fn a_script_runs_again_if_a_leader_has_lost_its_copy() {
 #[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
     let source = "redis.call('set', 'c', redis.call('incr', 'a') + redis.call('incr', 'b'))";
-    let mut outcomes: Vec<_> = (0..30)
-        .step_by(3)
-        .map(|step| {
-            let mut door = three_groups();
-            interrupt(&mut door, &eval(source, "a b"), step);
-            door.kill_gateway(NodeId(3), step % 2 == 0);
-            door.pass(4_000);
-            assert_eq!(door.cluster.reactor(NodeId(1)).open_txns(), []);
-            let client = door.connect_to(1);
-            door.call(client, "MGET a b c")
-        })
-        .collect();
+    let outcomes = (0..30).step_by(3).map(|step| {
+        let mut door = three_groups();
+        interrupt(&mut door, &eval(source, "a b"), step);
+        door.kill_gateway(NodeId(3), step % 2 == 0);
+        door.pass(4_000);
+        assert_eq!(door.cluster.reactor(NodeId(1)).open_txns(), []);
+        let client = door.connect_to(1);
+        door.call(client, "MGET a b c")
+    });
+    let mut outcomes: Vec<_> = outcomes.collect();
     outcomes.dedup();
     assert_eq!(outcomes, ["*3 $-1 $-1 $-1", "*3 $1 1 $1 1 $1 2"]);
 }
@@ -216,10 +211,8 @@ fn an_endless_script_ends_and_changes_nothing() {
 fn a_script_under_once_runs_once_whichever_gateways_get_it() {
     let (mut door, [other]) = three_groups().with_clients_at([1]);
     let session = door.call(other, "SESSION OPEN");
-    let (token, script) = (
-        session.rsplit(' ').next().expect("a token"),
-        eval("redis.call('incr', 'b') redis.call('incr', 'c')", "b"),
-    );
+    let token = session.rsplit(' ').next().expect("a token");
+    let script = eval("redis.call('incr', 'b') redis.call('incr', 'c')", "b");
     for step in 0..24 {
         let once = format!("ONCE a {token} {} {script}", step + 1);
         let client = interrupt(&mut door, &once, step);
@@ -253,7 +246,7 @@ fn pipelined_scripts_keep_their_order_whichever_keys_they_use() {
     let since = door.now_ms();
     let replies = door.call(client, &pipeline.join("\r\n"));
     assert!(door.now_ms() - since < 300, "they share their rounds: {} ms", door.now_ms() - since);
-    assert_eq!(super::across_time::integers(&replies), (1..=300).collect::<Vec<_>>());
+    assert_eq!(integers(&replies), (1..=300).collect::<Vec<_>>());
     let messages = door.await_replies(subscriber, 300);
     assert!(
         messages.split(' ').filter_map(|word| word.parse::<i64>().ok()).eq(1..=300),
@@ -271,10 +264,8 @@ fn a_script_is_answered_once_every_node_has_its_message() {
         for (node, keys) in [(1, "a"), (2, "a"), (3, "a"), (1, "a b")] {
             let client = door.connect_to(node);
             door.call(client, &eval("redis.call('publish', 'news', 'x')", keys));
-            assert!(
-                subscribers.iter().all(|&it| door.heard(it).ends_with("news $1 x")),
-                "node {node}"
-            );
+            let all_have_it = subscribers.iter().all(|&it| door.heard(it).ends_with("news $1 x"));
+            assert!(all_have_it, "node {node}");
         }
     }
 }
@@ -290,9 +281,7 @@ fn a_scan_heeds_count_and_its_cursors_are_numbers() {
             for n = i, i + 499 do all[#all + 1] = name .. n all[#all + 1] = n end redis.call('mset', unpack(all)) end end";
         door.call(client, &eval(fill, "a"));
         door.frames.clear();
-        let replies = super::across_time::integers(
-            &door.call(client, &format!("{}\r\nDBSIZE", eval(source, ""))),
-        );
+        let replies = integers(&door.call(client, &format!("{}\r\nDBSIZE", eval(source, ""))));
         assert!(matches!(replies[..], [6_000, 50..=100, 3_000]), "{replies:?}");
         assert!(door.count_sent(b"\0ASK") < 100, "{}", door.count_sent(b"\0ASK"));
     }

@@ -42,11 +42,8 @@ fn assert_undisturbed(own: &str, others: &str) {
         repeat(&mut door, &mut all, 150);
         let alone = std::mem::take(&mut all[0].answered);
         for number in 0..6 {
-            all.push(Repeater::start(
-                &mut door,
-                1 + number % 3,
-                &others.replace('#', &number.to_string()),
-            ));
+            let commands = others.replace('#', &number.to_string());
+            all.push(Repeater::start(&mut door, 1 + number % 3, &commands));
         }
         repeat(&mut door, &mut all, 150);
         let rates: Vec<_> = all.iter().map(|it| it.answered).collect();

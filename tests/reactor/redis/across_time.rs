@@ -46,10 +46,8 @@ fn keys_that_get_one_lifetime_get_one_deadline() {
             assert_eq!(told, [told[0], told[0], 9_000, 9_000], "node {node}, {one} first");
             let left = integers(&door.call(client, "PTTL f\r\nPTTL c"));
             let passed = (door.now_ms() - since).cast_signed();
-            assert!(
-                left.iter().all(|ms| (9_000 - ms).abs() <= passed),
-                "{left:?} after {passed} ms"
-            );
+            let are_on_time = left.iter().all(|ms| (9_000 - ms).abs() <= passed);
+            assert!(are_on_time, "{left:?} after {passed} ms");
         }
     }
 }
@@ -93,10 +91,8 @@ fn all_commands_of_a_script_see_the_time_that_it_is_told() {
             let client = door.connect_to(node);
             let reply = door.call(client, &format!("EVAL \"{SCRIPT}\" 2 {one} {other}"));
             let times = integers(&reply);
-            assert!(
-                times.len() == 6 && times == [times[0]; 6],
-                "node {node}, {one} first: {reply}"
-            );
+            let are_equal = times.len() == 6 && times == [times[0]; 6];
+            assert!(are_equal, "node {node}, {one} first: {reply}");
         }
     }
 }

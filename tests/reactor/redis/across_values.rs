@@ -32,10 +32,8 @@ fn a_large_value_of_any_type_arrives_as_it_was() {
             "XADD" => {
                 let source = "for i = 1, 30000 do redis.call('xadd', 'a', '*', 'field', i) end";
                 door.call(client, &eval(source, "a"));
-                door.call(
-                    client,
-                    "XGROUP CREATE a g 0\r\nXREADGROUP GROUP g me COUNT 2 STREAMS a >",
-                );
+                let commands = "XGROUP CREATE a g 0\r\nXREADGROUP GROUP g me COUNT 2 STREAMS a >";
+                door.call(client, commands);
             }
             _ => fill(&mut door, client, name, "a", 2 * MANY),
         }

@@ -120,10 +120,8 @@ fn a_moved_element_serves_the_waiter_of_its_destination() {
         block(&mut door, second, "BLMOVE b c LEFT LEFT 0");
         block(&mut door, third, "BLPOP a c 0");
         assert_eq!(door.call(writer, "RPUSH a x\r\nDEL a b c"), ":1 :0");
-        assert_eq!(
-            [first, second, third].map(|it| soon(&mut door, it)),
-            ["$1 x", "$1 x", "*2 $1 c $1 x"]
-        );
+        let replies = [first, second, third].map(|it| soon(&mut door, it));
+        assert_eq!(replies, ["$1 x", "$1 x", "*2 $1 c $1 x"]);
     }
 }
 
@@ -212,10 +210,8 @@ fn two_writes_in_two_groups_wake_one_waiter_and_the_next_gets_the_rest() {
                     recorder.pass(lead);
                 }
                 recorder.pass(2 * QUIET);
-                assert!(
-                    [0, 2, 3].iter().all(|&it| recorder.is_answered(it)),
-                    "{next}, {lead} ms apart"
-                );
+                let are_answered = [0, 2, 3].iter().all(|&it| recorder.is_answered(it));
+                assert!(are_answered, "{next}, {lead} ms apart");
                 recorder.assert_serial(&["EXISTS a b"]);
             }
         }
@@ -250,10 +246,8 @@ fn a_wait_does_not_time_out_beside_an_element_that_a_younger_one_will_leave() {
         door.pass(3_300);
         block(&mut door, younger, wait);
         door.stall(NodeId(3));
-        door.call(
-            writer,
-            &format!("{write}{}", if write.starts_with('Z') { " 1 y" } else { " x" }),
-        );
+        let push_two = format!("{write}{}", if write.starts_with('Z') { " 1 y" } else { " x" });
+        door.call(writer, &push_two);
         door.pass(300);
         door.stalled.retain(|&(gateway, _)| gateway != NodeId(1));
         door.unstall_after(1_100);
@@ -371,10 +365,8 @@ fn idle_waiters_cost_each_group_no_more_than_they_cost_the_only_one() {
     let [one, three] = costs.collect::<Vec<_>>()[..] else {
         unreachable!("there are two clusters")
     };
-    assert!(
-        three.0 <= 3 * one.0 && three.1 <= 3 * one.1,
-        "entries and frames: {three:?} and {one:?}"
-    );
+    let is_in_proportion = three.0 <= 3 * one.0 && three.1 <= 3 * one.1;
+    assert!(is_in_proportion, "entries and frames: {three:?} and {one:?}");
 }
 
 #[test]
@@ -420,11 +412,8 @@ fn a_move_whose_gateway_dies_at_any_step_leaves_its_element_in_one_list() {
         }
         let reader = door.connect_to(2);
         for step in STEPS {
-            assert_eq!(
-                door.call(reader, &format!("DEL {{a}}{step} {{b}}{step}")),
-                ":1",
-                "step {step}"
-            );
+            let removed = door.call(reader, &format!("DEL {{a}}{step} {{b}}{step}"));
+            assert_eq!(removed, ":1", "step {step}");
         }
     }
 }

@@ -14,10 +14,8 @@ fn waiting() -> (Door, ConnectionId, ConnectionId) {
 #[test]
 fn replies_have_the_shapes_of_each_protocol_also_in_transactions() {
     let (mut door, client) = Door::new(1, false).with_client();
-    door.script(
-        client,
-        "ZADD {t}z 1.5 a => :1\nLMPOP 0 a LEFT => -ERR numkeys should be greater than 0",
-    );
+    let lines = "ZADD {t}z 1.5 a => :1\nLMPOP 0 a LEFT => -ERR numkeys should be greater than 0";
+    door.script(client, lines);
     assert!(door.say(client, "GET {t}z").starts_with("-WRONGTYPE"));
     assert!(door.say(client, "SORT {t}z STORE other").starts_with("-CROSSSLOT"));
     let commands = "MULTI\r\nZRANGE {t}z 0 -1 WITHSCORES\r\nPING\r\nBLPOP {t}q 0\r\nEXEC";

@@ -76,10 +76,8 @@ fn subcommands_run_in_transactions_scripts_and_once() {
 fn streams_of_several_groups_deliver_together_or_not_at_all() {
     let (mut door, client) = Door::atomic(1).with_client();
     for key in ["a", "b"] {
-        door.say(
-            client,
-            &format!("XADD {key} 1 f v\r\nXADD {key} 2 f v\r\nXGROUP CREATE {key} g 0"),
-        );
+        let setup = format!("XADD {key} 1 f v\r\nXADD {key} 2 f v\r\nXGROUP CREATE {key} g 0");
+        door.say(client, &setup);
     }
     door.script(
         client,
@@ -120,10 +118,8 @@ fn a_dump_without_counters_gets_the_counts_that_redis_works_out() {
         let (client, payload) = (door.connect(u64::from(last) + 1), old_stream(last));
         let head =
             format!("*4\r\n$7\r\nRESTORE\r\n$1\r\n{last}\r\n$1\r\n0\r\n${}\r\n", payload.len());
-        assert_eq!(
-            door.exchange(client, &[head.as_bytes(), &payload, b"\r\n"].concat()),
-            b"+OK\r\n"
-        );
+        let reply = door.exchange(client, &[head.as_bytes(), &payload, b"\r\n"].concat());
+        assert_eq!(reply, b"+OK\r\n");
         let info = door.say(client, &format!("XINFO GROUPS {last}"));
         info.split_once("entries-read ").expect(&info).1.replace(" $3 lag", "")
     };

@@ -274,23 +274,17 @@ fn object_tells_of_the_use_that_the_policy_goes_by() {
     let (mut door, client) = limited_door(3, 1, "allkeys-lru");
     door.call(client, "SET a 1\r\nSET b 1\r\nSET c 1");
     door.pass(2_100);
-    door.call(
-        client,
-        "GET a\r\nTYPE b\r\nTTL b\r\nCLIENT NO-TOUCH ON\r\nGET c\r\nCLIENT NO-TOUCH OFF",
-    );
+    let commands = "GET a\r\nTYPE b\r\nTTL b\r\nCLIENT NO-TOUCH ON\r\nGET c\r\nCLIENT NO-TOUCH OFF";
+    door.call(client, commands);
     let idle = door.call(client, "OBJECT IDLETIME a\r\nOBJECT IDLETIME b\r\nOBJECT IDLETIME c");
     assert_eq!(idle, ":0 :2 :2");
     assert!(door.call(client, "OBJECT FREQ a").starts_with("-ERR An LFU maxmemory policy is not"));
 
-    assert_eq!(
-        door.call(client, "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0"),
-        "+OK"
-    );
+    let reply = door.call(client, "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0");
+    assert_eq!(reply, "+OK");
     door.call(client, "GET a\r\nGET a\r\nINCR a");
-    assert_eq!(
-        door.call(client, "OBJECT FREQ a\r\nOBJECT FREQ b\r\nOBJECT FREQ none"),
-        ":8 :5 $-1"
-    );
+    let replies = door.call(client, "OBJECT FREQ a\r\nOBJECT FREQ b\r\nOBJECT FREQ none");
+    assert_eq!(replies, ":8 :5 $-1");
     assert!(
         door.call(client, "OBJECT IDLETIME a").starts_with("-ERR An LFU maxmemory policy is s")
     );

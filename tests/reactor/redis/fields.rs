@@ -10,10 +10,8 @@ use crate::front_door::Door;
 fn a_deadline_outlasts_a_failover_and_a_move() {
     let (mut door, slot) = (Door::new(3, true), Slot::of_key(b"t"));
     let client = door.connect(1);
-    door.script(
-        client,
-        "HSETEX {t}h EX 9 FIELDS 2 a 1 b 2 => :1\nHPERSIST {t}h FIELDS 1 b => *1 :1",
-    );
+    let setup = "HSETEX {t}h EX 9 FIELDS 2 a 1 b 2 => :1\nHPERSIST {t}h FIELDS 1 b => *1 :1";
+    door.script(client, setup);
     door.crash_leader_of(slot);
     door.cluster.move_slot(slot, GroupId(1));
     door.pass(2_500);

@@ -96,8 +96,7 @@ fn elements_of_several_clients_keep_their_order_and_their_lifetime() {
         for worker in order {
             end(&mut door, ConnectionId(worker));
         }
-        door.settle();
-        door.heard(other);
+        door.hear_all(other);
         door.script(other, "LRANGE {t}q 0 -1 => *4 $1 a $1 b $1 c $1 d\nTTL {t}q => :100");
     }
 }
@@ -162,8 +161,7 @@ fn an_element_goes_back_once_whatever_happens_meanwhile() {
 #[test]
 fn a_pop_on_several_groups_loses_nothing_either() {
     let (mut door, worker, other) = door();
-    let group = |key: &[u8]| door.cluster.map().group_of(Slot::of_key(key));
-    assert_ne!(group(b"b"), group(b"t"));
+    assert_ne!(door.cluster.group_of("b"), door.cluster.group_of("t"));
     door.stuck.push(worker);
     door.ask_and_pass(worker, "BLPOP b {t}q 0", 20);
     door.script(other, "RPUSH {t}q a b c => :3");
@@ -214,10 +212,8 @@ fn a_wait_far_beyond_its_timeout_ends_with_its_connection_and_loses_nothing() {
 fn all_that_was_sent_before_the_end_of_input_is_answered() {
     let (mut door, client, other) = door();
     let pushes = "RPUSH {t}q x\r\n".repeat(300);
-    door.ask(
-        client,
-        &format!("{pushes}BLPOP {{t}}q 0\r\nMULTI\r\nLLEN {{t}}q\r\nEXEC\r\nSUBSCRIBE c"),
-    );
+    let commands = format!("{pushes}BLPOP {{t}}q 0\r\nMULTI\r\nLLEN {{t}}q\r\nEXEC\r\nSUBSCRIBE c");
+    door.ask(client, &commands);
     door.gateway.on_input(client, b"*2\r\n$3\r\nDEL\r\n$4\r\n{t}", door.cluster.now);
     end(&mut door, client);
     let heard = door.hear_all(client);

@@ -62,15 +62,11 @@ fn writes_that_have_waited_for_a_hold_run_in_their_order() {
         let (mut door, [client, other]) = Door::atomic_of(1, version).with_clients();
         door.say(other, "SELECT 9");
         let pair = |number| format!("MSET x{number} old y {number}\r\nINCR y");
-        let pairs: Vec<_> = (0..10).map(pair).collect();
+        let pairs = lines(0..10, pair);
         let replies: Vec<_> = (1..=10).map(|number| format!("+OK :{number}")).collect();
         for lead in 0..12 {
             door.ask_and_pass(other, command, lead);
-            assert_eq!(
-                door.say(client, &pairs.join("\r\n")),
-                replies.join(" "),
-                "{command}: {lead}"
-            );
+            assert_eq!(door.say(client, &pairs), replies.join(" "), "{command}: {lead}");
         }
     }
 }
@@ -150,8 +146,7 @@ fn the_owner_of_all_slots_works_as_the_only_group_does() {
 #[test]
 fn so_does_the_owner_of_all_keys_of_a_pipeline() {
     let door = Door::atomic(1);
-    let is_owned =
-        |key: &String| door.cluster.map().group_of(Slot::of_key(key.as_bytes())) == GroupId(2);
+    let is_owned = |key: &String| door.cluster.group_of(key) == GroupId(2);
     let keys: Vec<_> = (0..500).map(|n| format!("k{n}")).filter(is_owned).collect();
     assert_costs_as_one_group(door, &pipelines(|n| keys[n].clone()));
 }

@@ -3,6 +3,7 @@
 use sunstar::base::{ConnectionId, NodeId};
 use sunstar::reactor::PlacementOperation;
 
+use super::across_pipelines::lines;
 use super::eviction::{MAXMEMORY, limited};
 use super::rivals::{cluster, warmed};
 use crate::front_door::Door;
@@ -112,16 +113,10 @@ fn a_pipeline_keeps_its_locks_while_it_waits_for_memory_and_is_told_of_memory() 
     let client = small.connect_to(1);
     for (mut door, client) in [(small, client), at_maxmemory(4, true)] {
         assert!(door.cluster.map_of(NodeId(1)).owning_groups().len() > 1);
-        let pipeline = |number| {
-            let commands = (0..10).map(|at| format!("SETRANGE {number}-{at} 19999 x"));
-            commands.collect::<Vec<_>>().join("\r\n")
-        };
+        let pipeline = |number| lines(0..10, |at| format!("SETRANGE {number}-{at} 19999 x"));
         let (millis, replies) = first_failure(&mut door, client, pipeline);
-        assert_eq!(
-            replies.matches(":20000").count() + replies.matches("-OOM").count(),
-            10,
-            "{replies}"
-        );
+        let answered = replies.matches(":20000").count() + replies.matches("-OOM").count();
+        assert_eq!(answered, 10, "{replies}");
         assert!(millis > 3_000, "{replies} after {millis} ms");
         door.cluster.assert_converges(1_000);
     }

@@ -45,9 +45,8 @@ fn a_setting_holds_on_every_node_once_it_is_answered_and_after_a_restart() {
 
 #[test]
 fn settings_that_are_changed_at_once_on_several_nodes_all_hold() {
-    let mut door = three_groups();
+    let (mut door, clients) = three_groups().with_clients_at([1, 2, 3]);
     let names = ["maxmemory-samples", "lfu-log-factor", "lfu-decay-time"];
-    let clients = [1, 2, 3].map(|node| door.connect_to(node));
     for (client, name) in clients.into_iter().zip(names) {
         door.ask(client, &format!("CONFIG SET {name} 7"));
     }

@@ -43,11 +43,8 @@ fn a_long_value_keeps_its_place_in_a_pipeline() {
         let value = text(1, length);
         let (set, get) = (array(["SET", "k", &value, "EX", "100"]), "GET k\r\n");
         let replies = ["+OK\r\n+OK\r\n", &bulk(&value), "+PONG\r\n$-1\r\n+OK\r\n$1\r\nb\r\n"];
-        door.check(
-            client,
-            &["SET k a\r\n", &set, get, "PING\r\nGET none\r\nSET k b\r\n", get],
-            &replies,
-        );
+        let commands = ["SET k a\r\n", &set, get, "PING\r\nGET none\r\nSET k b\r\n", get];
+        door.check(client, &commands, &replies);
     }
 }
 
@@ -85,11 +82,8 @@ fn many_keys_are_written_listed_read_and_removed_in_one_slot_or_in_all() {
 
         let gets: String = keys.iter().map(|key| array(["GET", key])).collect();
         let queued = "+QUEUED\r\n".repeat(keys.len());
-        door.check(
-            client,
-            &["MULTI\r\n", &gets, "EXEC\r\n"],
-            &["+OK\r\n", &queued, &array(&values)],
-        );
+        let commands = ["MULTI\r\n", &gets, "EXEC\r\n"];
+        door.check(client, &commands, &["+OK\r\n", &queued, &array(&values)]);
         door.check(client, &[&with_keys("DEL"), "DBSIZE\r\n"], &[":1100\r\n:0\r\n"]);
     }
 }
@@ -102,11 +96,8 @@ fn any_of_many_watched_keys_fails_the_transaction() {
     let transaction = "MULTI\r\nINCR {t}n\r\nEXEC\r\n";
     door.check(client, &[&watch, transaction], &["+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n"]);
     let change = array(["SET", &keys[4_321], "v"]);
-    door.check(
-        client,
-        &[&watch, &change, transaction],
-        &["+OK\r\n+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n"],
-    );
+    let aborted = "+OK\r\n+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n";
+    door.check(client, &[&watch, &change, transaction], &[aborted]);
 }
 
 #[test]

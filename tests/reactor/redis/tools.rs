@@ -2,7 +2,7 @@
 
 use sunstar::base::{ConnectionId, NodeId};
 
-use super::rivals::{doors, doors_with_clients, warm_door};
+use super::rivals::{doors_with_clients, warm_door};
 use crate::front_door::Door;
 
 fn info(door: &mut Door, client: ConnectionId, field: &str) -> String {
@@ -23,10 +23,8 @@ fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
         door.call(client, &format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}"))
     };
     let old = door.cluster.leader(group).unwrap();
-    assert_eq!(
-        [1, 2, 3].map(|it| named(&mut door, it, "mymaster")),
-        [(); 3].map(|()| address(old))
-    );
+    let masters = [1, 2, 3].map(|it| named(&mut door, it, "mymaster"));
+    assert_eq!(masters, [(); 3].map(|()| address(old)));
 
     // Only the node that ends is asked about this name.
     named(&mut door, old.0, "jobs");
@@ -52,8 +50,7 @@ fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
 
 #[test]
 fn a_node_that_is_cut_off_closes_the_connections_of_blocked_workers() {
-    for mut door in doors(3) {
-        let workers = [1, 1].map(|node| door.connect_to(node));
+    for (mut door, workers) in doors_with_clients(3, [1, 1]) {
         door.ask(workers[0], "BLPOP a 0");
         door.ask_and_pass(workers[1], "BLPOP b c 0", 100);
         door.crash(NodeId(2));

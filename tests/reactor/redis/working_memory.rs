@@ -20,6 +20,11 @@ fn small_node(groups: u32, memory: u64, maxmemory: u64, policy: &str) -> (Door, 
     (door, client)
 }
 
+/// Returns the number of keys that exist, and the number that were evicted.
+fn kept_and_evicted(door: &mut Door, client: ConnectionId) -> (u64, u64) {
+    (number(door, client, "DBSIZE"), door.evicted_keys())
+}
+
 /// Adds an entry of 50 KB to the stream `{a}jobs`, and returns whether there was room.
 fn add_job(door: &mut Door, client: ConnectionId) -> bool {
     let add = "return(redis.call('XADD',KEYS[1],'*','body',string.rep('v',50000)))";
@@ -92,10 +97,8 @@ fn a_node_whose_replicas_lag_by_different_amounts_has_nothing_evicted() {
     assert_eq!(door.call(client, &format!("SETRANGE {new} 299999 x")), ":300000");
     door.pass(2_500);
     assert!(data(&door, NodeId(2)) > MAXMEMORY);
-    assert_eq!(
-        (number(&mut door, client, &format!("STRLEN {new}")), door.evicted_keys()),
-        (300_000, 0)
-    );
+    let length = number(&mut door, client, &format!("STRLEN {new}"));
+    assert_eq!((length, door.evicted_keys()), (300_000, 0));
 }
 
 #[test]
@@ -135,10 +138,8 @@ fn a_large_value_takes_the_place_of_others_and_one_that_cannot_fit_takes_none() 
 fn a_node_at_maxmemory_serves_what_redis_serves_when_it_is_full() {
     for (mut door, [client]) in doors_with_clients(1, [1]) {
         add_jobs(&mut door, client, 55);
-        door.call(
-            client,
-            "SETRANGE a 1499999 x\r\nHSET h f 1 g 2\r\nRPUSH l 1 2 3\r\nSADD {a}s 1 2",
-        );
+        let setup = "SETRANGE a 1499999 x\r\nHSET h f 1 g 2\r\nRPUSH l 1 2 3\r\nSADD {a}s 1 2";
+        door.call(client, setup);
         door.call(client, "SET t 1\r\nZADD z 1 m 2 n");
         configure(&mut door, 1, "noeviction");
         for refused in
@@ -260,7 +261,7 @@ fn a_call_that_can_never_fit_evicts_nothing_below_maxmemory() {
     let reply = door.call(client, &format!("HGETEX h EX 100 FIELDS 600{}", " f".repeat(600)));
     door.pass(100);
     assert!(reply.starts_with("-OOM"), "{reply:.200}");
-    assert_eq!((number(&mut door, client, "DBSIZE"), door.evicted_keys()), (79, 0));
+    assert_eq!(kept_and_evicted(&mut door, client), (79, 0));
 }
 
 #[test]
@@ -272,11 +273,7 @@ fn without_maxmemory_a_call_that_can_never_fit_evicts_nothing() {
     for call in [format!("HGETEX h EX 100 FIELDS 600{}", " f".repeat(600)), grow(300)] {
         let reply = door.call(client, &call);
         door.pass(2_500);
-        assert_eq!(
-            (number(&mut door, client, "DBSIZE"), door.evicted_keys()),
-            (79, 0),
-            "{call:.20}"
-        );
+        assert_eq!(kept_and_evicted(&mut door, client), (79, 0), "{call:.20}");
         assert!(reply.starts_with("-OOM"), "{call:.20}: {reply:.200}");
     }
     // This one reaches its end, so its need is known.
@@ -296,11 +293,7 @@ fn a_value_that_cannot_fit_twice_evicts_nothing_on_its_way_to_another_group() {
         let reply = door.call(client, command);
         door.pass(100);
         assert!(reply.starts_with("-OOM"), "{command}: {reply}");
-        assert_eq!(
-            (number(&mut door, client, "DBSIZE"), door.evicted_keys()),
-            (21, 0),
-            "{command}"
-        );
+        assert_eq!(kept_and_evicted(&mut door, client), (21, 0), "{command}");
     }
 }
 
@@ -319,7 +312,7 @@ fn a_command_that_one_member_cannot_hold_evicts_nothing_on_the_others() {
     let reply = door.call(client, "SETRANGE large 11999999 x");
     door.pass(100);
     assert!(reply.starts_with("-OOM"), "{reply}");
-    assert_eq!((number(&mut door, client, "DBSIZE"), door.evicted_keys()), (60, 0));
+    assert_eq!(kept_and_evicted(&mut door, client), (60, 0));
 }
 
 #[test]
@@ -369,7 +362,7 @@ fn under_each_policy_only_data_counts_and_the_limit_holds() {
             assert!(!reply.starts_with('-'), "{:.60}: {reply}", command.join(" "));
         }
         door.pass(100);
-        assert_eq!((number(&mut door, client, "DBSIZE"), door.evicted_keys()), (201, 0));
+        assert_eq!(kept_and_evicted(&mut door, client), (201, 0));
 
         let grow = |it| format!("EVAL \"{GROW}\" 1 more{it} {}", it % 2);
         let refused = (0..30).map(|it| each(&mut door, client, it..it + 1, grow)).sum::<usize>();
