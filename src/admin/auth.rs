@@ -56,11 +56,11 @@ pub(super) async fn handle_request(
     };
     let mut line =
         action.map(|(route, body)| AuditLine { author: author.clone(), route, body, status: None });
-    let respond = respond(author).await;
+    let response = respond(author).await;
     if let Some(line) = &mut line {
-        line.status = Some(respond.status());
+        line.status = Some(response.status());
     }
-    respond
+    response
 }
 
 /// An audit log entry. It is written on drop, so a client cannot avoid it by disconnecting.

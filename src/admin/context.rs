@@ -29,13 +29,13 @@ impl Context<'_> {
         self.request.uri().query().is_some_and(|query| query.split('&').any(|part| part == option))
     }
 
-    /// Parses the body as JSON. `expected` describes the body in the error.
-    pub(super) fn body<T: DeserializeOwned>(&self, expected: &str) -> Result<T, String> {
-        self.parse_body_with(expected, |body| serde_json::from_slice(body))
+    /// Parses the body as JSON. `noun` describes the body in the error.
+    pub(super) fn body<T: DeserializeOwned>(&self, noun: &str) -> Result<T, String> {
+        self.parse_body_with(noun, |body| serde_json::from_slice(body))
     }
 
-    /// Parses the body with `parse`. `expected` describes the body in the error.
-    pub(super) fn parse_body_with<T>(&self, what: &str, parse: BodyParser<T>) -> Result<T, String> {
-        parse(self.request.body()).map_err(|error| format!("no {what}: {error}\n"))
+    /// Parses the body with `parse`. `noun` describes the body in the error.
+    pub(super) fn parse_body_with<T>(&self, noun: &str, parse: BodyParser<T>) -> Result<T, String> {
+        parse(self.request.body()).map_err(|error| format!("no {noun}: {error}\n"))
     }
 }

@@ -52,7 +52,7 @@ const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 pub struct Server {
     cluster: ClusterId,
     connections: flume::Sender<(TcpStream, ConnectionContext)>,
-    /// Sends queries to core 0. Each open connection holds a clone, so the reference count counts connections.
+    /// Sends queries to core 0. Each open connection holds a clone, so the reference count tracks their number.
     inbox: Arc<QuerySender>,
     update_usage: UsageUpdater,
     /// Whether the last connection exceeded the limit, so that the warning is logged only once.

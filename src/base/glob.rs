@@ -98,6 +98,9 @@ struct Segment<'a> {
 /// The error returned when the metering callback aborts the match.
 struct MatchAborted;
 
+/// The result of a matching step, unless the metering callback aborted it.
+type Metered<T> = Result<T, MatchAborted>;
+
 struct Matcher<'a, F> {
     report_steps: &'a mut F,
     /// The steps not yet passed to `report_steps`; below [`STEPS_PER_CALLBACK`] between calls of `charge_steps`.
@@ -105,7 +108,7 @@ struct Matcher<'a, F> {
 }
 
 impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
-    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> Result<bool, MatchAborted> {
+    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> Metered<bool> {
         while let Some(token) = self.next_token(&mut pattern)? {
             match text.split_off_first() {
                 Some(&byte) if token.matches(byte) => {}
@@ -136,7 +139,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         &mut self,
         pattern: &mut &'p [u8],
         width_max: usize,
-    ) -> Result<Option<Segment<'p>>, MatchAborted> {
+    ) -> Metered<Option<Segment<'p>>> {
         let mut segment = Segment { pattern, width: 0, is_literal: true };
         while let Some(token) = self.next_token(pattern)? {
             if segment.width == width_max {
@@ -151,7 +154,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Consumes the pattern's next token. Returns `None` at a star or at the end.
     #[inline]
-    fn next_token(&mut self, pattern: &mut &[u8]) -> Result<Option<Token>, MatchAborted> {
+    fn next_token(&mut self, pattern: &mut &[u8]) -> Metered<Option<Token>> {
         let (token, rest) = match *pattern {
             [] | [b'*', ..] => return Ok(None),
             [b'?', rest @ ..] => (Token::Any, rest),
@@ -165,7 +168,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Parses a character class after its `[`, and also returns the rest of the pattern. An unterminated class extends
     /// to the end.
-    fn parse_class<'p>(&mut self, source: &'p [u8]) -> Result<(Token, &'p [u8]), MatchAborted> {
+    fn parse_class<'p>(&mut self, source: &'p [u8]) -> Metered<(Token, &'p [u8])> {
         let negated = source.strip_prefix(b"^");
         let (mut members, mut set) = (negated.unwrap_or(source), ByteSet::default());
         let rest = loop {
@@ -185,11 +188,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Returns whether `segment` matches a prefix of `text`, and how many pattern bytes were read. `text` must be long
     /// enough.
-    fn match_prefix(
-        &mut self,
-        segment: Segment<'_>,
-        text: &[u8],
-    ) -> Result<(bool, usize), MatchAborted> {
+    fn match_prefix(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<(bool, usize)> {
         let mut source = segment.pattern;
         for &byte in &text[..segment.width] {
             if self.next_token(&mut source)?.is_some_and(|token| !token.matches(byte)) {
@@ -200,7 +199,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Finds the leftmost match of a non-empty segment. `text` must be at least as long as the segment.
-    fn find(&mut self, segment: Segment<'_>, text: &[u8]) -> Result<Option<usize>, MatchAborted> {
+    fn find(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<Option<usize>> {
         let mut steps = 0;
         for offset in 0..=text.len() - segment.width {
             let rest = &text[offset..];
@@ -221,11 +220,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Finds a literal segment. Source: Knuth, Morris and Pratt, "Fast pattern matching in strings".
-    fn find_literal(
-        &mut self,
-        segment: Segment<'_>,
-        text: &[u8],
-    ) -> Result<Option<usize>, MatchAborted> {
+    fn find_literal(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<Option<usize>> {
         let (mut source, mut wanted) = (segment.pattern, Vec::with_capacity(segment.width));
         // For each prefix of `wanted`, the length of its longest proper prefix that is also a suffix.
         let mut borders = Vec::with_capacity(segment.width);
@@ -254,7 +249,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         borders: &[usize],
         mut length: usize,
         byte: u8,
-    ) -> Result<usize, MatchAborted> {
+    ) -> Metered<usize> {
         loop {
             self.charge_steps(1)?;
             if wanted[length] == byte {
@@ -267,11 +262,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Finds a segment by filtering a window of positions, 64 tokens at a time. The window doubles, so an early match
     /// is cheap.
-    fn find_bit_parallel(
-        &mut self,
-        segment: Segment<'_>,
-        text: &[u8],
-    ) -> Result<Option<usize>, MatchAborted> {
+    fn find_bit_parallel(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<Option<usize>> {
         let (places, mut first) = (text.len() - segment.width + 1, 0);
         while first < places {
             let mut window = vec![true; (first + CLASS_TABLE_COST).min(places - first)];
@@ -296,7 +287,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         source: &mut &[u8],
         text: &[u8],
         window: &mut [bool],
-    ) -> Result<usize, MatchAborted> {
+    ) -> Metered<usize> {
         // Bit `n` of `masks[byte]` is set if token `n` matches that byte; in `any`, if it matches every byte.
         let (mut masks, mut any, mut width) = ([0_u64; 256], 0, 0);
         while width < 64
@@ -328,7 +319,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     #[inline]
-    fn charge_steps(&mut self, steps: usize) -> Result<(), MatchAborted> {
+    fn charge_steps(&mut self, steps: usize) -> Metered<()> {
         self.unreported_steps += steps;
         if self.unreported_steps >= STEPS_PER_CALLBACK {
             self.unreported_steps -= STEPS_PER_CALLBACK;

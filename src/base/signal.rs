@@ -89,10 +89,8 @@ impl<'a> Signal<'a> {
             Some(Self::UnknownCommand { name })
         } else if let Some(numbers) = after(ABORTED) {
             let (position, status) = str::from_utf8(numbers).ok()?.trim().split_once(' ')?;
-            Some(Self::BatchAborted {
-                position: position.parse().ok()?,
-                status: status.parse().ok()?,
-            })
+            let (position, status) = (position.parse().ok()?, status.parse().ok()?);
+            Some(Self::BatchAborted { position, status })
         } else if error == MALFORMED_CALL.as_bytes() {
             Some(Self::MalformedCall)
         } else if after(WAIT_FORGOTTEN).is_some() {
@@ -145,13 +143,10 @@ mod tests {
     fn signals_are_parsed_from_their_error_texts() {
         let try_again = "TRYAGAIN Multiple keys request during rehashing of slot";
         let with_ids = format!("{try_again} 1-0 2-5");
+        let two_streams = Signal::SlotElsewhere { stream_ids: b"1-0 2-5" };
         let cases = [
             (slot_elsewhere(&[0; 0]), try_again, Signal::SlotElsewhere { stream_ids: b"" }),
-            (
-                slot_elsewhere(&["1-0", "2-5"]),
-                &with_ids[..],
-                Signal::SlotElsewhere { stream_ids: b"1-0 2-5" },
-            ),
+            (slot_elsewhere(&["1-0", "2-5"]), &with_ids[..], two_streams),
             (
                 unknown_command("CROSS", "'TRY' "),
                 "ERR unknown command 'CROSS', with args beginning with: 'TRY' ",

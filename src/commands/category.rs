@@ -43,8 +43,7 @@ impl Categories {
     /// Looks up a category by its case-insensitive name, without the `@`.
     pub fn named(name: &[u8]) -> Option<Self> {
         let mut all = Self::all().iter_names();
-        all.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
-            .map(|(_, category)| category)
+        all.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes())).map(|it| it.1)
     }
 
     /// Returns the category names without `@`, in the order of `ACL CAT`.

@@ -88,11 +88,9 @@ impl Sampler {
         threads::spawn("sampler", move || {
             let sleep = |span| stopped.recv_timeout(span) == Err(RecvTimeoutError::Timeout);
             while !recovery.is_loaded() && sleep(RECOVERY_POLL_INTERVAL) {}
-            loop {
+            sampling.sample(&stopped);
+            while sleep(SAMPLING_PERIOD) {
                 sampling.sample(&stopped);
-                if !sleep(SAMPLING_PERIOD) {
-                    break;
-                }
             }
         })?;
         Ok(Self { _stop_on_drop: running })
@@ -130,10 +128,9 @@ impl SamplerThread {
         let digest = self.monitor.observe(now, wall_time, sample);
         let tasks = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
         if !refused.is_empty() {
+            let nodes = refused.into_iter().map(|it| (it, tasks.readmit.contains(&it)));
             // If the readmission thread is busy, the next sample reports these nodes again.
-            _ = self.readmission_sender.try_send(
-                refused.into_iter().map(|it| (it, tasks.readmit.contains(&it))).collect(),
-            );
+            _ = self.readmission_sender.try_send(nodes.collect());
         }
         self.backup_thread.submit(tasks);
         let (encoded_digest, plan_status) = (digest.encode(), self.plan_status.clone());

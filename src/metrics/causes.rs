@@ -88,9 +88,8 @@ impl RootCause {
         for problem in problems.iter_mut().filter(|it| it.cause == it.rule) {
             let rule = problem.rule.as_str();
             let is_affected = extract_node_ids(&problem.subject).any(|node| nodes.contains(&node));
-            if self.global_effects.contains(&rule)
-                || is_affected && self.local_effects.contains(&rule)
-            {
+            let is_local_effect = is_affected && self.local_effects.contains(&rule);
+            if is_local_effect || self.global_effects.contains(&rule) {
                 self.cause.clone_into(&mut problem.cause);
             }
         }

@@ -180,6 +180,7 @@ impl HealthDigest {
             leads: core.meters.led_groups.len(),
         };
         let in_transit = report.cores.iter().flat_map(|core| &core.meters.migrating_slots);
+        let leader_report = |(members, status)| LeaderReport::from_status(members, status, &usage);
         let leaderless = report.replicas().filter(|it| it.leader.is_none());
         Self {
             load: NodeStats {
@@ -191,7 +192,7 @@ impl HealthDigest {
                 redis_listeners: Some(redis_listeners.to_vec()),
             },
             forecast: report.keys.forecast,
-            groups: report.led_groups().map(|led| LeaderReport::from_status(led, &usage)).collect(),
+            groups: report.led_groups().map(leader_report).collect(),
             leaderless: leaderless.map(|it| (it.group, it.keys)).collect(),
             usage,
             in_transit: in_transit.map(|run| (run.first, run.last, run.group)).collect(),
@@ -228,27 +229,20 @@ impl CrossGroupLoad {
 }
 
 impl LeaderReport {
-    fn from_status(
-        (members, replica): (&GroupMembers, &GroupStatus),
-        usage: &KeyspaceUsage,
-    ) -> Self {
-        let GroupMembers { group, leader, term, commit_index, .. } = *members;
-        let GroupStatus { keys, sessions, .. } = *replica;
+    fn from_status(members: &GroupMembers, replica: &GroupStatus, usage: &KeyspaceUsage) -> Self {
         let (bytes, commands_per_s) =
-            usage.find_group(group).map_or((0, 0), GroupSlotUsage::totals);
-        let lags = members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect();
-        let learners = members.learners.clone();
+            usage.find_group(members.group).map_or((0, 0), GroupSlotUsage::totals);
         Self {
-            group,
-            leader,
-            term,
-            commit_index,
-            keys,
-            sessions,
+            group: members.group,
+            leader: members.leader,
+            term: members.term,
+            commit_index: members.commit_index,
+            keys: replica.keys,
+            sessions: replica.sessions,
             bytes,
             commands_per_s,
-            lags,
-            learners,
+            lags: members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect(),
+            learners: members.learners.clone(),
         }
     }
 }

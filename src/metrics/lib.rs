@@ -3,7 +3,7 @@
 //! ```text
 //!   cores ─▶ NodeReport ─▶ Sample ─┬─▶ Scrape (families) ──────────────────▶ /metrics ─▶ alerts
 //!                                  │                  ▲
-//!                                  └─▶ Monitor (rules) ─▶ Digest ──────────▶ /health
+//!                                  └─▶ Monitor (rules) ─▶ HealthDigest ────▶ /health
 //!                                                           ▼
 //!                              other nodes' digests ─▶ ClusterHealth ─▶ Overview ─▶ the page, ctl health
 //! ```

@@ -108,8 +108,7 @@ impl ClusterHealth {
     pub fn overview(&self) -> Overview {
         let (parts, at_ms) = (self.decode_summaries(), self.wall_time.0 / 1_000);
         let (mut problems, abridged) = self.problems(&parts);
-        let down: Vec<_> =
-            parts.iter().filter(|(_, summary)| !summary.is_up).map(|(&node, _)| node).collect();
+        let down: Vec<_> = parts.iter().filter(|(_, it)| !it.is_up).map(|(&id, _)| id).collect();
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster.0),
@@ -147,11 +146,8 @@ impl ClusterHealth {
                 rows.iter().filter(|row| row.led.as_ref().is_some_and(|it| it.leader == node));
             led_rows.map(|row| row.group).collect()
         };
-        KeyspaceUsage::merged(
-            summaries
-                .iter()
-                .filter_map(|(&node, summary)| Some((&summary.live_digest()?.usage, led(node)))),
-        )
+        let digests = summaries.iter().filter_map(|(&node, it)| Some((node, it.live_digest()?)));
+        KeyspaceUsage::merged(digests.map(|(node, digest)| (&digest.usage, led(node))))
     }
 
     fn decode_summaries(&self) -> NodeSummaries {
@@ -168,8 +164,7 @@ impl ClusterHealth {
     }
 
     fn problems(&self, summaries: &NodeSummaries) -> (Vec<Problem>, Vec<String>) {
-        let unreported =
-            summaries.iter().filter(|(_, summary)| summary.is_up && summary.digest.is_none());
+        let unreported = summaries.iter().filter(|(_, it)| it.is_up && it.digest.is_none());
         let unreported =
             unreported.map(|(&node, _)| rules::missing_report_problem(self.node, node));
         let listeners = self.map.nodes.iter().filter_map(|it| {
@@ -207,23 +202,17 @@ impl ClusterHealth {
         (problems, truncated)
     }
 
-    fn unserved_slots(
-        &self,
-        summaries: &NodeSummaries,
-        down_nodes: &[NodeId],
-    ) -> Option<UnservedSlots> {
+    fn unserved_slots(&self, summaries: &NodeSummaries, down: &[NodeId]) -> Option<UnservedSlots> {
         let outdated =
             summaries.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
         let (digests, stale_digests) = (live_digests(summaries).collect(), outdated.collect());
-        let reports = HealthReports { down_nodes, digests, stale_digests };
+        let reports = HealthReports { down_nodes: down, digests, stale_digests };
         UnservedSlots::find(&self.map, &reports)
     }
 
     fn node_row(&self, info: &NodeInfo, summary: Option<&NodeSummary>) -> NodeRow {
-        let (digest, policy) = (
-            summary.and_then(NodeSummary::live_digest),
-            self.plan_status.as_ref().map(|it| &it.policy),
-        );
+        let digest = summary.and_then(NodeSummary::live_digest);
+        let policy = self.plan_status.as_ref().map(|it| &it.policy);
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
@@ -239,8 +228,7 @@ impl ClusterHealth {
 
     fn group_rows(&self, summaries: &NodeSummaries) -> Vec<GroupRow> {
         // Summaries differ in age, so two nodes may claim to lead a group. The higher term wins.
-        let mut claims: Vec<_> =
-            live_digests(summaries).flat_map(|digest| &digest.groups).collect();
+        let mut claims: Vec<_> = live_digests(summaries).flat_map(|it| &it.groups).collect();
         claims.cold_sort_by_key(|claim| claim.term);
         let mut newest = BTreeMap::new();
         newest.extend(claims.into_iter().map(|claim| (claim.group, claim)));
@@ -300,9 +288,8 @@ fn merge_rate_history(summaries: &NodeSummaries, now_ms: u64) -> Vec<(u64, Optio
     let at = |at_ms| (at_ms, summaries.values().filter_map(|it| it.rates_at(at_ms)).reduce(merge));
     // Skip the oldest two points: nodes sample at different times, so some have no data for them.
     let steps = (0..HISTORY_MAX as u64 - 2).rev();
-    steps
-        .map(|back| at((now_ms / HISTORY_STEP_MS).saturating_sub(back) * HISTORY_STEP_MS))
-        .collect()
+    let latest_step = now_ms / HISTORY_STEP_MS;
+    steps.map(|back| at(latest_step.saturating_sub(back) * HISTORY_STEP_MS)).collect()
 }
 
 /// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.

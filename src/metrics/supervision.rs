@@ -55,9 +55,8 @@ fn policy_text(policy: &Policy) -> String {
         },
         format!("balancing is {}", if policy.balances { "on" } else { "off" }),
     ];
-    parts.extend(
-        (!policy.leader_zone.is_empty()).then(|| format!("leaders in zone {}", policy.leader_zone)),
-    );
+    let zone = &policy.leader_zone;
+    parts.extend((!zone.is_empty()).then(|| format!("leaders in zone {zone}")));
     let away: Vec<&NodeId> = policy.away.iter().collect();
     parts.extend((!away.is_empty()).then(|| format!("away: {}", short_list(&away))));
     for (groups, label) in [(&policy.pinned, "pinned"), (&policy.handled, "placed by hand")] {
@@ -147,10 +146,6 @@ fn membership_mismatch(report: &NodeReport, members: &GroupMembers) -> Option<Me
     let uncounted = incarnations.iter().filter(|&(&node, &named)| has_another(node, named));
     let uncounted: Vec<NodeId> = uncounted.map(|(&node, _)| node).collect();
     let differs = report.map.group(*group)?.members != *voters || !uncounted.is_empty();
-    differs.then(|| MemberMismatch {
-        group: *group,
-        voters: voters.clone(),
-        learners: learners.clone(),
-        uncounted,
-    })
+    let (voters, learners) = (voters.clone(), learners.clone());
+    differs.then_some(MemberMismatch { group: *group, voters, learners, uncounted })
 }

@@ -32,9 +32,8 @@ static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
 
 /// Parses this process's arguments. Exits if they are invalid or ask for help.
 pub(crate) fn parse_args() -> ArgMatches {
-    command()
-        .try_get_matches()
-        .unwrap_or_else(|error| with_flag_suggestion(error, std::env::args_os()).exit())
+    let matches = command().try_get_matches();
+    matches.unwrap_or_else(|error| with_flag_suggestion(error, std::env::args_os()).exit())
 }
 
 /// Makes an unknown-flag error suggest the setting for which that flag is a synonym, if the subcommand has it.
@@ -52,10 +51,8 @@ fn with_flag_suggestion(
         && error.kind() == ErrorKind::UnknownArgument
         && subcommand.get_arguments().any(|it| it.get_long() == Some(suggestion.flag))
     {
-        error.insert(
-            ContextKind::SuggestedArg,
-            ContextValue::String(format!("--{}", suggestion.flag)),
-        );
+        let flag = ContextValue::String(format!("--{}", suggestion.flag));
+        error.insert(ContextKind::SuggestedArg, flag);
         // Drop the usage line, because it shows clap's own guess, the flag with the closest spelling.
         error.remove(ContextKind::Usage);
     }
@@ -63,34 +60,32 @@ fn with_flag_suggestion(
 }
 
 pub(crate) fn command() -> Command {
-    parent_command(
-        "sunstar",
-        "A linearizable, durable, sharded key-value server: thread-per-core, io_uring, Raft",
-    )
-    .version(VERSION.as_str())
-    .long_version(LONG_VERSION.as_str())
-    .after_help(EXAMPLES)
-    .arg(
-        sources::config_flag()
-            .help("Read settings from this TOML file; may also follow the command"),
-    )
-    .subcommand(start::command())
-    .subcommand(dev::command())
-    .subcommands(keys::commands())
-    .subcommand(load::command_line::command("bench"))
-    .subcommand(migration::import_command())
-    .subcommand(backup::export_command())
-    .subcommand(ctl::command())
-    .subcommand(config::commands::command())
-    .subcommand(inspect::command())
-    .subcommand(recover_password::command())
-    .subcommand(recover_quorum::command())
-    .subcommand(check::command())
-    .subcommand(generate::command())
-    .subcommand(Command::new("version").about("Show the version"))
-    .mut_subcommands(|it| {
-        if REMOTE_COMMANDS.contains(&it.get_name()) { AccessFlags::augment_args(it) } else { it }
-    })
+    let about =
+        "A linearizable, durable, sharded key-value server: thread-per-core, io_uring, Raft";
+    let config_help = "Read settings from this TOML file; may also follow the command";
+    parent_command("sunstar", about)
+        .version(VERSION.as_str())
+        .long_version(LONG_VERSION.as_str())
+        .after_help(EXAMPLES)
+        .arg(sources::config_flag().help(config_help))
+        .subcommand(start::command())
+        .subcommand(dev::command())
+        .subcommands(keys::commands())
+        .subcommand(load::command_line::command("bench"))
+        .subcommand(migration::import_command())
+        .subcommand(backup::export_command())
+        .subcommand(ctl::command())
+        .subcommand(config::commands::command())
+        .subcommand(inspect::command())
+        .subcommand(recover_password::command())
+        .subcommand(recover_quorum::command())
+        .subcommand(check::command())
+        .subcommand(generate::command())
+        .subcommand(Command::new("version").about("Show the version"))
+        .mut_subcommands(|it| {
+            let is_remote = REMOTE_COMMANDS.contains(&it.get_name());
+            if is_remote { AccessFlags::augment_args(it) } else { it }
+        })
 }
 
 /// The subcommands that connect to a cluster, and therefore accept credential and TLS flags.
@@ -142,16 +137,15 @@ mod tests {
         let units = ["", "s", "s1000ms", "s 0.5s 500ms", "years", ".9h", "TiB", "9"];
         for flag in command.get_arguments().filter(|it| it.get_action().takes_values()) {
             let single_arg = Arg::new("flag").value_parser(flag.get_value_parser().clone());
-            let mut single_arg = Command::new("sunstar").arg(single_arg);
+            let mut parser = Command::new("sunstar").arg(single_arg);
             for unit in units {
                 let text = format!("{max}{unit}");
-                let Ok(read) = single_arg.try_get_matches_from_mut(["sunstar", &text]) else {
+                let Ok(read) = parser.try_get_matches_from_mut(["sunstar", &text]) else {
                     continue;
                 };
                 let is_span = flag.get_value_names().is_some_and(|names| names[0] == "SECONDS");
-                if let Some(seconds) =
-                    read.try_get_one::<u64>("flag").ok().flatten().filter(|_| is_span)
-                {
+                let number = read.try_get_one::<u64>("flag").ok().flatten();
+                if let Some(seconds) = number.filter(|_| is_span) {
                     assert!(seconds.checked_mul(1_000_000).is_some(), "{}: {text}", flag.get_id());
                 }
             }

@@ -137,19 +137,15 @@ enum DirKind {
 
 fn dir_kind(path: &Path) -> Option<DirKind> {
     let name = path.file_name()?.to_str()?;
-    let (name, old) = match name.strip_suffix(".old") {
-        Some(name) => (name, true),
-        None => (name, false),
-    };
-    let is_numbered = |prefix| {
-        name.strip_prefix(prefix).is_some_and(|number: &str| number.parse::<u32>().is_ok())
-    };
+    let (name, is_old) = name.strip_suffix(".old").map_or((name, false), |stem| (stem, true));
+    let is_numbered =
+        |prefix: &str| name.strip_prefix(prefix).is_some_and(|it| it.parse::<u32>().is_ok());
     let kind = match (is_numbered(CORE_PREFIX), is_numbered(LAYOUT_PREFIX)) {
         (true, _) => DirKind::Core,
         (_, true) => DirKind::Layout,
         _ => return None,
     };
-    Some(if old { DirKind::Obsolete } else { kind })
+    Some(if is_old { DirKind::Obsolete } else { kind })
 }
 
 fn list_subdirs(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {

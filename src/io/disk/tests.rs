@@ -102,10 +102,8 @@ fn removing_a_segment_frees_its_disk_space() {
         let names = fs::read_dir("/proc/self/fd").expect("proc(5)");
         let open = names.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
         let open_files: Vec<_> = open.filter(|file| file.starts_with(path)).collect();
-        assert!(
-            open_files.iter().all(|file| file.ends_with(segment_name(SegmentId(2)))),
-            "{open_files:?}"
-        );
+        let expected = segment_name(SegmentId(2));
+        assert!(open_files.iter().all(|file| file.ends_with(&expected)), "{open_files:?}");
     });
 }
 

@@ -33,8 +33,7 @@ impl WriteTimer {
 
     /// The age of the oldest write in flight, or zero.
     pub(crate) fn oldest_write_age(&self) -> Micros {
-        self.in_flight
-            .front()
-            .map_or(Micros(0), |&(_, started_at)| self.clock.now().since(started_at))
+        let oldest = self.in_flight.front();
+        oldest.map_or(Micros(0), |&(_, started_at)| self.clock.now().since(started_at))
     }
 }

@@ -12,9 +12,7 @@ use std::time::Duration;
 
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_base::{AlignedBuf, Incarnation, NodeId};
-use sunstar_peering::{
-    Bootstrap, FoundingConfig, InitialState, NewCluster, StartMode, StartingCluster,
-};
+use sunstar_peering::{Bootstrap, FoundingConfig, InitialState, NewCluster, StartMode};
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 use sunstar_wire::WireError;
@@ -123,10 +121,10 @@ fn complete_config(
         groups: config.initial_groups,
         random: config.version_max.rules().draws_identity().then_some(random),
     };
-    let StartingCluster {
-        cluster, founding_config, groups: initial_groups, map: shard_map, ..
-    } = bootstrap.cluster(origin, new_cluster, decode_map).map_err(io::Error::other)?;
-    Ok(NodeConfig { cluster, founding: Some(founding_config), shard_map, initial_groups, ..config })
+    let found = bootstrap.cluster(origin, new_cluster, decode_map).map_err(io::Error::other)?;
+    let (cluster, founding) = (found.cluster, Some(found.founding_config));
+    let (shard_map, initial_groups) = (found.map, found.groups);
+    Ok(NodeConfig { cluster, founding, shard_map, initial_groups, ..config })
 }
 
 /// Repeatedly contacts the cluster's founding node during recovery, until it responds or the cores are loaded.
@@ -159,11 +157,10 @@ pub(super) fn dial_founder(
         ..PeerHello::default()
     };
     let dial = move || {
+        let address = &founder.peer_address;
         loop {
             sleep_before_retry();
-            if progress.is_loaded()
-                || exchange_hello(&founder.peer_address, &hello, &security).is_ok()
-            {
+            if progress.is_loaded() || exchange_hello(address, &hello, &security).is_ok() {
                 return;
             }
         }
@@ -242,9 +239,8 @@ fn read_frame<T>(
 ) -> io::Result<T> {
     let (mut received, mut bytes) = (AlignedBuf::new(), [0; 4_096]);
     loop {
-        if let FrameScan::Frame(frame) =
-            scan_frame(&received, body_max).map_err(io::Error::other)?
-        {
+        let scanned = scan_frame(&received, body_max).map_err(io::Error::other)?;
+        if let FrameScan::Frame(frame) = scanned {
             return parse(&frame).map_err(io::Error::other);
         }
         match stream.read(&mut bytes)? {

@@ -117,7 +117,6 @@ impl CoreStartup {
             log_writes_in_flight_max: self.writes_in_flight,
             ..reactor_config(&node.config, &node.superblock, &node.clock, core)
         };
-        let writes_in_flight = config.log_writes_in_flight_max;
         let mut recovered = found.restore(core, progress)?;
         recovered.has_joined = node.superblock.initial_groups == 0;
         let (batches, torn_bytes) = (recovered.log.batch_count, recovered.log.torn_bytes);
@@ -148,7 +147,7 @@ impl CoreStartup {
             log_ms = found.stats.log_time.0 / 1_000,
             snapshots_ms = found.stats.snapshot_time.0 / 1_000,
             took_ms = node.clock.now().since(began).0 / 1_000,
-            writes_in_flight,
+            writes_in_flight = self.writes_in_flight,
             entries = replay.entries,
             "{state}"
         );

@@ -11,7 +11,9 @@ use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_wal::SEGMENT_BYTES_MIN;
 use sunstar_wire::client::encode_open_session;
-use sunstar_wire::frame::{FrameKind, FrameScan, PROTOCOL_VERSION, append_frame, scan_frame};
+use sunstar_wire::frame::{
+    Frame, FrameKind, FrameScan, PROTOCOL_VERSION, append_frame, scan_frame,
+};
 use sunstar_wire::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping,
 };
@@ -111,9 +113,8 @@ impl Connection {
             let scanned =
                 scan_frame(&self.received, HANDSHAKE_BODY_MAX).expect("the node speaks well");
             if let FrameScan::Frame(frame) = scanned {
-                let length = frame.bytes.len();
                 let copy = AlignedBuf::copy_of(frame.bytes);
-                self.received.consume(length);
+                self.received.consume(copy.len());
                 return Some(copy);
             }
             let mut bytes = [0; 4096];
@@ -171,10 +172,7 @@ fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     bytes
 }
 
-fn with_parsed_frame<T>(
-    bytes: &AlignedBuf,
-    read: impl FnOnce(&sunstar_wire::frame::Frame<'_>) -> T,
-) -> T {
+fn with_parsed_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&Frame<'_>) -> T) -> T {
     match scan_frame(bytes, HANDSHAKE_BODY_MAX) {
         Ok(FrameScan::Frame(frame)) => read(&frame),
         other => panic!("not a frame: {other:?}"),
@@ -230,9 +228,9 @@ fn client_that_connects_before_the_cores_run_is_accepted() {
 #[test]
 fn frames_are_parsed_regardless_of_fragmentation() {
     let served = TestNode::start();
-    let mut stream = Vec::new();
-    ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(7), group: GroupId(1) }
-        .encode(&mut stream);
+    let hello =
+        ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(7), group: GroupId(1) };
+    let mut stream = encoded(|out| hello.encode(out));
     (0..1_000).for_each(|request| encode_open_session(request, GroupId(99), &mut stream));
     for chunk_size in [1, 7, 1_000, 20_001, stream.len()] {
         let mut connection = served.client();
@@ -246,8 +244,8 @@ fn frames_are_parsed_regardless_of_fragmentation() {
 #[test]
 fn malformed_bytes_close_the_connection_on_every_port() {
     let served = TestNode::start();
-    let mut oversized = Vec::new();
-    append_frame(FrameKind::ClientHello, &[0; HANDSHAKE_BODY_MAX + 1], &mut oversized);
+    let body = [0; HANDSHAKE_BODY_MAX + 1];
+    let oversized = encoded(|out| append_frame(FrameKind::ClientHello, &body, out));
     let misplaced = encoded(|out| append_frame(FrameKind::PeerBatch, &[0; 16], out));
     for bytes in [&[0; 64][..], b"GET / HTTP/1.1\r\n\r\n", &oversized, &misplaced] {
         for mut connection in [served.client(), served.peer()] {

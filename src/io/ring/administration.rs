@@ -24,9 +24,8 @@ use crate::system::syscall_count;
 impl Core {
     pub(super) fn serve_admin_connection(&mut self, stream: TcpStream) {
         let own_info = self.peering.map().node(self.node.config.node);
-        let own_info =
-            own_info.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
-        let names = HostNames::new(own_info.map(String::as_str));
+        let addresses = own_info.into_iter().flat_map(|it| [&it.client_address, &it.peer_address]);
+        let names = HostNames::new(addresses.map(String::as_str));
         let security = &self.auth.security;
         let (tls, accepts_plain) = (security.tls.clone(), security.accepts_plain(Port::Admin));
         self.admin_state().server.serve(stream, names, tls, accepts_plain);
@@ -34,9 +33,7 @@ impl Core {
 
     pub(super) fn handle_query(&mut self, query: Query) {
         match query {
-            Query::Authorize(auth_request, responder) => {
-                self.authorize_admin_request(auth_request, responder);
-            }
+            Query::Authorize(login, responder) => self.authorize_admin_request(login, responder),
             Query::BackupSource(responder) => responder.answer(self.export_source()),
             Query::EditUsers { author, edit, responder } => {
                 self.edit_users(Requester::Admin(responder), (author, edit));
@@ -60,14 +57,11 @@ impl Core {
                 if let Some(author) = author {
                     self.record_change_author(ticket, group, author);
                 }
-                match ShardMap::home_core(group, self.node.config.core_count()) {
-                    home if home == self.id => {
-                        self.step(Input::AdminGroup { ticket, group, operation });
-                    }
-                    home => {
-                        self.mesh
-                            .send(home, MeshMessage::AdminRequest { ticket, group, operation });
-                    }
+                let home = ShardMap::home_core(group, self.node.config.core_count());
+                if home == self.id {
+                    self.step(Input::AdminGroup { ticket, group, operation });
+                } else {
+                    self.mesh.send(home, MeshMessage::AdminRequest { ticket, group, operation });
                 }
             }
             Query::Placement { operation, author, responder } => {
@@ -92,9 +86,7 @@ impl Core {
                 self.admin_state().last_sample = output;
                 self.peering.publish_digest(encoded_digest);
             }
-            Query::LatestSample(responder) => {
-                responder.answer(self.admin_state().last_sample.clone())
-            }
+            Query::LatestSample(reply) => reply.answer(self.admin_state().last_sample.clone()),
             Query::ClusterHealth { refresh_stale, responder } => {
                 if refresh_stale {
                     self.peering.request_digests(self.now);
@@ -125,8 +117,8 @@ impl Core {
     pub(super) fn abandon_query(&mut self, ticket: u64) {
         if self.id != CoreId(0) {
             self.mesh.send(CoreId(0), MeshMessage::AdminQueryDropped(ticket));
-        } else if let Some(questions) = &mut self.admin_state {
-            questions.pending_operations.pending.remove(&ticket);
+        } else if let Some(state) = &mut self.admin_state {
+            state.pending_operations.pending.remove(&ticket);
         }
     }
 
@@ -168,9 +160,7 @@ impl Core {
             remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
         };
         let map = self.shared_map();
-        let outlook = self.admin_state().last_sample.plan_status.clone();
-        let keys =
-            KeysReport::new(&map, self.admin_state().last_sample.load_forecast, outlook.as_deref());
+        let sample = self.admin_state().last_sample.clone();
         let config = &self.node.config;
         NodeReport {
             node: config.node,
@@ -188,8 +178,8 @@ impl Core {
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
             redirects_redis: config.resp.as_ref().is_some_and(RespConfig::redirects),
             security: self.security_report(&cores),
-            keys,
-            outlook,
+            keys: KeysReport::new(&map, sample.load_forecast, sample.plan_status.as_deref()),
+            outlook: sample.plan_status.clone(),
             awaits_gathering: self.reactor.awaits_slot_concentration(),
             map,
             cores,
@@ -197,16 +187,15 @@ impl Core {
     }
 
     fn cluster_health(&mut self) -> ClusterHealth {
-        let (map, own_digest) = (self.shared_map(), self.admin_state().last_sample.digest.clone());
-        let plan_status = self.admin_state().last_sample.plan_status.clone();
+        let (map, sample) = (self.shared_map(), self.admin_state().last_sample.clone());
         let peers = self.peer_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
         ClusterHealth {
             node: self.node.config.node,
             cluster: self.node.config.cluster,
             wall_time: self.node.clock.wall_time(self.now),
             map,
-            own_digest,
-            plan_status,
+            own_digest: sample.digest.clone(),
+            plan_status: sample.plan_status.clone(),
             peers: peers.collect(),
             is_complete: !self.peering.awaits_digests(),
         }

@@ -80,24 +80,15 @@ struct ReplyBatch {
 
 impl<C: Copy> RequestBatcher<C> {
     pub(super) fn new() -> Self {
-        let (
-            delayed_requests,
-            in_flight_round,
-            reply_batch,
-            round_time,
-            request_interval,
-            last_request_at,
-        ) = Default::default();
-        let next_round = ReplicationRound { number: 1, ..in_flight_round };
         Self {
-            delayed_requests,
-            next_round,
+            delayed_requests: DelayedRequests::default(),
+            next_round: ReplicationRound { number: 1, ..ReplicationRound::default() },
             has_urgent: false,
-            in_flight_round,
-            reply_batch,
-            round_time,
-            request_interval,
-            last_request_at,
+            in_flight_round: ReplicationRound::default(),
+            reply_batch: ReplyBatch::default(),
+            round_time: RoundTime::default(),
+            request_interval: RoundTime::default(),
+            last_request_at: Time::default(),
         }
     }
 
@@ -113,11 +104,8 @@ impl<C: Copy> RequestBatcher<C> {
         if pattern.last_reply.is_none() {
             if self.reply_batch.awaited_clients == 0 || now >= self.reply_batch.deadline {
                 let deadline = now + Micros(self.round_time.get().0 / 2);
-                self.reply_batch = ReplyBatch {
-                    number: self.reply_batch.number + 1,
-                    awaited_clients: 0,
-                    deadline,
-                };
+                let number = self.reply_batch.number + 1;
+                self.reply_batch = ReplyBatch { number, awaited_clients: 0, deadline };
             }
             self.reply_batch.awaited_clients += u32::from(pattern.is_closed_loop());
             pattern.last_reply = Some((now, self.reply_batch.number));
@@ -152,10 +140,8 @@ impl<C: Copy> RequestBatcher<C> {
         let begins = self.next_round.client_count > 0 && self.deadline() <= now;
         if begins {
             self.in_flight_round = ReplicationRound { started_at: now, ..self.next_round };
-            self.next_round = ReplicationRound {
-                number: self.next_round.number + 1,
-                ..ReplicationRound::default()
-            };
+            let number = self.next_round.number + 1;
+            self.next_round = ReplicationRound { number, ..ReplicationRound::default() };
             self.has_urgent = false;
         }
         begins
@@ -172,7 +158,7 @@ impl<C: Copy> RequestBatcher<C> {
         let expects_many = awaited_clients > 1
             && deadline > now
             && self.in_flight_round.client_count == 0
-            && self.are_rounds_short();
+            && self.round_time.is_short();
         let min_events = if expects_many { awaited_clients } else { 1 };
         let due = (self.next_round.client_count > 0)
             .then(|| self.deadline())
@@ -189,10 +175,9 @@ impl<C: Copy> RequestBatcher<C> {
             let think_time = now.since(at);
             let is_prompt = think_time <= at.since(pattern.last_request_at)
                 || think_time <= THINK_TIME_MAX && self.is_high_load(2);
-            pattern.closed_loop_score = pattern
-                .closed_loop_score
-                .saturating_add_signed(if is_prompt { 1 } else { -1 })
-                .min(2 * CLOSED_LOOP_SCORE);
+            let step = if is_prompt { 1 } else { -1 };
+            let score = pattern.closed_loop_score.saturating_add_signed(step);
+            pattern.closed_loop_score = score.min(2 * CLOSED_LOOP_SCORE);
         } else if is_new {
             pattern.closed_loop_score /= 2;
         }
@@ -213,7 +198,7 @@ impl<C: Copy> RequestBatcher<C> {
     fn deadline(&self) -> Time {
         let latest = self.next_round.started_at + RoundTime::HOLD_MAX;
         match (self.in_flight_round.client_count, self.reply_batch.awaited_clients) {
-            _ if self.has_urgent || !self.are_rounds_short() => Time(0),
+            _ if self.has_urgent || !self.round_time.is_short() => Time(0),
             (0, 0) => Time(0),
             (0, _) => latest.min(self.reply_batch.deadline),
             // Bound the wait, because a client may have disconnected or its group may be stuck.
@@ -224,10 +209,6 @@ impl<C: Copy> RequestBatcher<C> {
     /// Whether more than `per_round` requests arrive during an average replication round.
     fn is_high_load(&self, per_round: u64) -> bool {
         self.request_interval.get().0 * per_round < self.round_time.get().0
-    }
-
-    fn are_rounds_short(&self) -> bool {
-        self.round_time.is_short()
     }
 }
 

@@ -114,6 +114,7 @@ impl Core {
         let CoreParts { reactor, mut ring, mesh, disk, listeners, incarnations } = parts;
         let (config, notifier) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
+        let resp = config.resp.as_ref();
         let settings = Settings {
             cluster: config.cluster,
             founding_config: config.founding.filter(|_| config.initial_groups > 0),
@@ -122,8 +123,8 @@ impl Core {
             core: id,
             smp: config.core_count(),
             election_timeout: config.election_timeout,
-            resp_address: config.resp.as_ref().and_then(RespConfig::advertised_addresses),
-            plain_address: config.resp.as_ref().and_then(RespConfig::sentinel_addresses),
+            resp_address: resp.and_then(RespConfig::advertised_addresses),
+            plain_address: resp.and_then(RespConfig::sentinel_addresses),
             encode_map,
         };
         mesh.register_ring(&ring)?;
@@ -143,10 +144,7 @@ impl Core {
             reactor,
             reactor_has_input: true,
             reactor_deadline: Time(0),
-            resp: config
-                .resp
-                .as_ref()
-                .map(|resp| Box::new(RespListener::new(&node, resp, id.0, map.clone(), &auth))),
+            resp: resp.map(|it| Box::new(RespListener::new(&node, it, id.0, map.clone(), &auth))),
             abandoned_txn_detector: AbandonedTxnDetector::default(),
             rdb_downloads: Vec::new(),
             purge_policy: PurgePolicy::default(),

@@ -63,13 +63,7 @@ impl FdBudget {
     /// Allocates `limit` descriptors. The reserves are worst-case estimates, so under a low limit each is capped to
     /// leave descriptors for clients.
     pub(super) fn new(limit: u64, size: ClusterSize) -> Self {
-        let ClusterSize {
-            local_cores: cores,
-            other_nodes,
-            remote_cores,
-            group_count,
-            connects_per_node,
-        } = size;
+        let ClusterSize { local_cores: cores, other_nodes, remote_cores, group_count, .. } = size;
         let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores);
         // Count the (core, node) pairs between this node and all others, in both directions.
         let ends = cores * other_nodes + remote_cores;
@@ -79,7 +73,7 @@ impl FdBudget {
         let links =
             JOIN_CONNECTIONS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
         let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
-        let forwards = if connects_per_node { direct.min(2 * ends) } else { direct };
+        let forwards = if size.connects_per_node { direct.min(2 * ends) } else { direct };
         let files = (FILES_PER_NODE + FILES_PER_CORE * cores).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTIONS.min(spare / 16));
         let shared = spare - files - peers - admin;
@@ -189,15 +183,10 @@ mod tests {
 
     #[test]
     fn thirty_large_nodes_leave_most_descriptors_to_clients() {
-        let (local_cores, other_nodes) = (32, 29);
+        let (local_cores, other_nodes, group_count) = (32, 29, 960);
         let remote_cores = other_nodes * local_cores;
-        let large = ClusterSize {
-            local_cores,
-            other_nodes,
-            remote_cores,
-            group_count: 960,
-            ..CLUSTER_SIZE
-        };
+        let large =
+            ClusterSize { local_cores, other_nodes, remote_cores, group_count, ..CLUSTER_SIZE };
         assert!(FdBudget::new(65_536, large).clients_max > 50_000);
         let per_core = ClusterSize { connects_per_node: false, ..large };
         assert!(FdBudget::new(65_536, per_core).clients_max < 25_000);

@@ -44,14 +44,8 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
                 Err(error) => die(&format!("keeping the {label}"), &error),
             });
         })?;
-        Ok(Self {
-            label,
-            worker,
-            results,
-            is_busy: false,
-            pending_write: None,
-            not_before: Time(0),
-        })
+        let not_before = Time(0);
+        Ok(Self { label, worker, results, is_busy: false, pending_write: None, not_before })
     }
 
     pub(super) fn queue(&mut self, now: Time, write: W) {

@@ -87,14 +87,13 @@ impl Core {
             self.close_stalled(&stalled);
             self.finish_export(stalled.request_id, Ok(()));
         }
-        let stall_detector = StallDetector { backlog: 0, last_progress: now };
         self.rdb_downloads.push(RdbDownload {
             export: None,
             fd_permit: None,
             request_id,
             connection,
             keepalive_at: Some(now),
-            stall_detector,
+            stall_detector: StallDetector { backlog: 0, last_progress: now },
         });
     }
 
@@ -115,14 +114,12 @@ impl Core {
         let acl = self.auth.acl.borrow();
         let (name, key) = acl.node_credentials();
         let has_settings = self.reactor.cluster_version().rules().has_settings();
-        let users_and_settings = UsersAndSettings::from_users(acl.users(), has_settings);
-        let tls = self.auth.security.outbound_tls().cloned();
         BackupSource {
             cluster: self.node.config.cluster,
             nodes,
             credentials: Credentials::new(name, key),
-            tls,
-            users_and_settings,
+            tls: self.auth.security.outbound_tls().cloned(),
+            users_and_settings: UsersAndSettings::from_users(acl.users(), has_settings),
             backup_rate: self.node.config.backup_rate,
         }
     }

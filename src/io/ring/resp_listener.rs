@@ -55,13 +55,12 @@ impl RespListener {
         auth: &AuthState,
     ) -> Self {
         let config = &node.config;
-        let client_address =
-            config.shard_map.node(config.node).map(|node| node.client_address.clone());
+        let own_info = config.shard_map.node(config.node);
         let wall_offset = node.clock.wall_clock_offset();
         let settings = Settings {
             core,
             smp: config.core_count(),
-            client_address: client_address.unwrap_or_default(),
+            client_address: own_info.map(|it| it.client_address.clone()).unwrap_or_default(),
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
             proxies: resp.forwards_commands,
             command_timeout: COMMAND_TIMEOUT,
@@ -200,12 +199,8 @@ fn cluster_view(
             };
         }
         let peer = peering.nodes().get(&id).cloned().unwrap_or_default();
-        NodeView {
-            resp_address: peer.resp_address,
-            plain_address: peer.plain_address,
-            is_up: peer.up,
-            since: peer.up_at,
-        }
+        let (resp_address, plain_address) = (peer.resp_address, peer.plain_address);
+        NodeView { resp_address, plain_address, is_up: peer.up, since: peer.up_at }
     };
     let leader = |group: GroupId| Some((group, reactor.nearest_leader_of(group)?));
     View {
@@ -220,16 +215,12 @@ fn cluster_view(
 
 /// Publishes this core's key and memory statistics to the other cores.
 fn publish_stats(shared: &SharedStats, stats: &NodeStats) {
-    for (cell, value) in [
-        (&shared.keys, stats.keys),
-        (&shared.expiring_keys, stats.expiring_keys),
-        (&shared.stored_keys, stats.replica_keys),
-        (&shared.state_bytes, stats.state_bytes),
-        (&shared.working_bytes, stats.working_bytes),
-        (&shared.disk_full, stats.disk_full_cores),
-    ] {
-        cell.store(value, Ordering::Relaxed);
-    }
+    shared.keys.store(stats.keys, Ordering::Relaxed);
+    shared.expiring_keys.store(stats.expiring_keys, Ordering::Relaxed);
+    shared.stored_keys.store(stats.replica_keys, Ordering::Relaxed);
+    shared.state_bytes.store(stats.state_bytes, Ordering::Relaxed);
+    shared.working_bytes.store(stats.working_bytes, Ordering::Relaxed);
+    shared.disk_full.store(stats.disk_full_cores, Ordering::Relaxed);
 }
 
 /// Sums the statistics of all cores, and adds the process's CPU time and memory.

@@ -60,18 +60,16 @@ impl NodeShared {
         wakers: Arc<[CoreWaker]>,
     ) -> Self {
         let stats = wakers.iter().map(|_| SharedStats::default()).collect();
-        let (stopping, needs_reset, drained_cores) = Default::default();
-        let (superblock, is_first_start) = (data_dir.superblock(), data_dir.newly_formatted);
         Self {
             config,
-            superblock,
-            is_first_start,
+            superblock: data_dir.superblock(),
+            is_first_start: data_dir.newly_formatted,
             clock,
             startup_reporter,
             wakers,
-            stopping,
-            needs_reset,
-            drained_cores,
+            stopping: AtomicBool::new(false),
+            needs_reset: AtomicBool::new(false),
+            drained_cores: AtomicUsize::new(0),
             stats,
             fd_permits: FdPermits::default(),
         }

@@ -165,7 +165,7 @@ impl Core {
                     self.ask_master(USER_EDIT_ID_BIT | attempt, MasterRequest::SetUsers(table));
                 }
                 Some(EditorOutput::Answer(Requester::Admin(responder), answer)) => {
-                    responder.answer(answer)
+                    responder.answer(answer);
                 }
                 Some(EditorOutput::Answer(Requester::Gateway(CoreId(0), ticket), answer)) => {
                     self.users_edited(ticket, answer);

@@ -170,10 +170,8 @@ impl ReporterThread {
         while !self.progress.is_recovered() {
             let remaining = self.progress.entries_left();
             let is_stalled = remaining == last_remaining;
-            if self.is_due(
-                &mut reported_at,
-                if is_stalled { STALLED_LOG_INTERVAL } else { LOG_INTERVAL },
-            ) {
+            let interval = if is_stalled { STALLED_LOG_INTERVAL } else { LOG_INTERVAL };
+            if self.is_due(&mut reported_at, interval) {
                 let reason = if is_stalled { "; waiting for a leader or for memory" } else { "" };
                 let line = format!("{}{reason}", self.status_line());
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{line}");

@@ -37,7 +37,7 @@ impl ReceiveBuffers {
     pub(super) fn register(ring: &IoUring) -> io::Result<Self> {
         let ring_entries = map_anonymous(usize::from(BUFFER_COUNT) * size_of::<BufRingEntry>())?;
         let memory = map_anonymous(usize::from(BUFFER_COUNT) * usize::from(BUFFER_BYTES))?;
-        // SAFETY: the list is page-aligned, has `COUNT` entries and is never freed.
+        // SAFETY: the list is page-aligned, has `BUFFER_COUNT` entries and is never freed.
         unsafe {
             ring.submitter().register_buf_ring_with_flags(
                 ring_entries as u64,
@@ -56,10 +56,8 @@ impl ReceiveBuffers {
     /// # Safety
     /// A completion must just have reported `length` bytes in buffer `id`.
     pub(super) unsafe fn take_filled(&self, id: u16, length: usize) -> Buffer {
-        assert!(
-            id < BUFFER_COUNT && length <= BUFFER_BYTES.into(),
-            "{length} bytes in buffer {id}"
-        );
+        let is_in_bounds = id < BUFFER_COUNT && length <= BUFFER_BYTES.into();
+        assert!(is_in_bounds, "{length} bytes in buffer {id}");
         Buffer { start: self.buffer_ptr(id), length, id }
     }
 
@@ -70,7 +68,7 @@ impl ReceiveBuffers {
     }
 
     fn provide(&mut self, id: u16) {
-        // SAFETY: the index is within the list. Fewer than `COUNT` buffers are listed, so this entry is free.
+        // SAFETY: the index is within the list. Fewer than `BUFFER_COUNT` buffers are listed, so this entry is free.
         let entry = unsafe { &mut *self.ring_entries.add(usize::from(self.tail % BUFFER_COUNT)) };
         entry.set_addr(self.buffer_ptr(id) as u64);
         entry.set_len(BUFFER_BYTES.into());

@@ -12,10 +12,9 @@ use crate::{ClusterHealth, HealthDigest, PeerReport, RedisListener};
 /// Returns the summary of a node that answers 50 commands per second and cannot reach n3.
 fn busy_digest(samples: u64) -> HealthDigest {
     let mut digests = run_monitor(samples, |it, n| {
-        it.command_stats.outcomes.insert(("native", "get".to_owned(), "ok".to_owned()), 100 * n);
-        it.command_stats
-            .outcomes
-            .insert(("native", "get".to_owned(), "not_leader".to_owned()), 9 * n);
+        let outcome = |name: &str| ("native", "get".to_owned(), name.to_owned());
+        it.command_stats.outcomes.insert(outcome("ok"), 100 * n);
+        it.command_stats.outcomes.insert(outcome("not_leader"), 9 * n);
         it.report.peers[1].up = false;
     });
     digests.pop().unwrap()
@@ -107,13 +106,11 @@ fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
     });
     let overview = overview_json(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
     assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);
-    assert_eq!(
-        overview["nodes"][1]["load"]["cross_group"],
-        json!({
-            "transactions": 200, "conflicts": 12, "transactions_per_s": 50, "conflicts_per_s": 3,
-            "held_slots": 4, "oldest_hold_ms": 1_500,
-        })
-    );
+    let expected = json!({
+        "transactions": 200, "conflicts": 12, "transactions_per_s": 50, "conflicts_per_s": 3,
+        "held_slots": 4, "oldest_hold_ms": 1_500,
+    });
+    assert_eq!(overview["nodes"][1]["load"]["cross_group"], expected);
 }
 
 #[test]

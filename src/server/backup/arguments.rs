@@ -40,20 +40,14 @@ pub fn backup_arguments(command: Command) -> Command {
 }
 
 pub(super) fn rate_and_timeout_args() -> [Arg; 2] {
-    let rate = Arg::new("max-rate")
-        .long("max-rate")
-        .value_name("SIZE")
-        .value_parser(byte_size::parse)
-        .help("Bytes per second for copying whole slots, or 0 for no limit; default: 32MiB from each node");
+    let help = "Bytes per second for copying whole slots, or 0 for no limit; default: 32MiB from each node";
+    let rate = value_flag("max-rate", "SIZE", help).value_parser(byte_size::parse);
     [rate, timeout_argument().help("Give up after this long without progress")]
 }
 
 fn scratch_argument() -> Arg {
-    Arg::new("max-scratch")
-        .long("max-scratch")
-        .value_name("SIZE")
-        .value_parser(parse_scratch)
-        .help("The most to keep in TMPDIR; a larger backup is read several times. Default: half of the free space")
+    let help = "The most to keep in TMPDIR; a larger backup is read several times. Default: half of the free space";
+    value_flag("max-scratch", "SIZE", help).value_parser(parse_scratch)
 }
 
 fn timeout_argument() -> Arg {
@@ -139,21 +133,13 @@ fn location_argument() -> Arg {
 }
 
 pub(super) fn restore_point_args() -> [Arg; 3] {
-    [
-        Arg::new("at")
-            .long("at")
-            .value_name("TIME")
-            .value_parser(parse_time)
-            .help("Use the last cut at or before this RFC 3339 time; default: the newest cut"),
-        value_flag("cut", "NUMBER", "Use this cut, and ignore everything after it")
-            .value_parser(value_parser!(u64).range(1..))
-            .conflicts_with("at"),
-        Arg::new("from-cluster")
-            .long("from-cluster")
-            .value_name("ID")
-            .value_parser(parse_cluster)
-            .help("Use only a backup of this cluster, where several have written to one location"),
-    ]
+    let help = "Use the last cut at or before this RFC 3339 time; default: the newest cut";
+    let at = value_flag("at", "TIME", help).value_parser(parse_time);
+    let cut = value_flag("cut", "NUMBER", "Use this cut, and ignore everything after it")
+        .value_parser(value_parser!(u64).range(1..))
+        .conflicts_with("at");
+    let help = "Use only a backup of this cluster, where several have written to one location";
+    [at, cut, value_flag("from-cluster", "ID", help).value_parser(parse_cluster)]
 }
 
 fn parse_scratch(text: &str) -> Result<u64, String> {

@@ -116,10 +116,8 @@ pub(super) fn back_up_to_sink(
     options: BackupOptions,
 ) -> Result<(RestorePoint, u64), Failure> {
     let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
-    let (mut run, identity) = (
-        BackupRun::new(sink, links, &options),
-        BackupIds { backup_id: fastrand::u64(..), cluster },
-    );
+    let mut run = BackupRun::new(sink, links, &options);
+    let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
     let mut backup = Backup::create(&mut run, identity).map_err(Failure::general)?;
     run.set_users_and_settings(&mut backup, options.metadata);
     let point = run.add_restore_point(&mut backup, options.timeout);

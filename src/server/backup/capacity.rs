@@ -86,10 +86,9 @@ impl MemorySettings {
         if let Some(memory) = memory.filter(|&it| it < needed) {
             return refuse(excess("which has", memory), "raise --memory, or add nodes");
         }
+        let exceeded_limit = |settings| effective_limit(settings, memory).filter(|&it| it < needed);
         let mut warning = None;
-        if let Some(capacity) =
-            effective_limit(&self.current_settings, memory).filter(|&it| it < needed)
-        {
+        if let Some(capacity) = exceeded_limit(&self.current_settings) {
             let excess = excess("where `maxmemory` and its policy leave", capacity);
             if !self.evicts_keys() || is_large(capacity) || unevictable > capacity {
                 return refuse(excess, "raise `maxmemory` or --memory, or add nodes");
@@ -97,9 +96,7 @@ impl MemorySettings {
             warning = Some(format!("{excess}: some keys may be evicted"));
         }
         let may_evict = warning.is_some();
-        if let Some(capacity) =
-            effective_limit(&self.after_restore, memory).filter(|&it| it < needed)
-        {
+        if let Some(capacity) = exceeded_limit(&self.after_restore) {
             let excess = excess("where its own `maxmemory` and policy leave", capacity);
             let evicts = Eviction::of(&self.after_restore).is_some();
             if evicts && is_large(capacity) {
@@ -160,10 +157,8 @@ impl<'a> CapacityCheck<'a> {
         loop {
             let [status, overview] =
                 ["/status", "/overview"].map(|path| master.get(path).unwrap_or(Value::Null));
-            let node_memory = nodes
-                .iter()
-                .map(|it| (it.node, memory_limit(it.node, &status, &overview)))
-                .collect();
+            let memory_of = |node| memory_limit(node, &status, &overview);
+            let node_memory = nodes.iter().map(|it| (it.node, memory_of(it.node))).collect();
             let slot_layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
             let capacity = Self { slot_bytes, unevictable_bytes, limits, node_memory, slot_layout };
             let capacities = capacity.node_capacities();

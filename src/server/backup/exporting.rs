@@ -48,10 +48,8 @@ pub fn export_command() -> Command {
     let force = bool_flag("force", "Replace the file if it exists");
     let backup =
         value_flag("backup", "DIR|URL", "Convert this backup instead of reading the cluster");
-    let without_functions = bool_flag(
-        "without-functions",
-        "Leave out function libraries, with which Redis 5 and 6 refuse the file",
-    );
+    let help = "Leave out function libraries, with which Redis 5 and 6 refuse the file";
+    let without_functions = bool_flag("without-functions", help);
     let for_redis_8_8 = bool_flag(
         "for-redis-8.8",
         "Encode streams as Redis 8.8 does, which differs for values of three lengths and after XNACK",
@@ -123,7 +121,7 @@ fn write_rdb(
     unwritable: impl Fn(io::Error) -> Failure,
 ) -> Result<KeyTotals, Failure> {
     let (mut writer, mut needs_warning) = (None, !is_for_redis_8_8);
-    let (mut totals, mut ticker) = (KeyTotals { key_count: 0, digest: 0 }, ProgressPrinter::new());
+    let (mut totals, mut ticker) = (KeyTotals::default(), ProgressPrinter::new());
     let mut warn = |key: &[u8]| {
         if std::mem::take(&mut needs_warning) {
             log(&format!(

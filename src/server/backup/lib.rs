@@ -1,7 +1,7 @@
 //! `sunstar ctl backup`, `sunstar ctl restore`, `sunstar inspect backup` and `sunstar inspect backups`.
 //!
 //! ```text
-//! cluster ──links──▶ taking ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ restoring ──native client──▶ cluster
+//! cluster ──link_pool──▶ backup_run ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ restoring ──native client──▶ cluster
 //! ```
 //!
 //! The crate `sunstar_backup` has the protocol and the format. This crate supplies the sockets, files and clocks.
@@ -85,22 +85,16 @@ pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, arguments::backup_location(matches))?;
-    let (mut backup, origin) = selection::select_backup(
-        matches,
-        &store,
-        BackupFilter::default(),
-        arguments::scratch_max(matches),
-    )?;
+    let (filter, scratch_max) = (BackupFilter::default(), arguments::scratch_max(matches));
+    let (mut backup, origin) = selection::select_backup(matches, &store, filter, scratch_max)?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
     let VerifiedBackup { identity, restore_point, restore_times, bytes_read, metadata, .. } =
         backup;
     let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
     let (size, since) = (format_size(bytes_read), format_time(restore_times[0]));
+    let (backup_id, cluster) = (identity.backup_id, identity.cluster.0);
     let mut lines = vec![
-        format!(
-            "backup  {:016x} of cluster {:016x}, {size}",
-            identity.backup_id, identity.cluster.0
-        ),
+        format!("backup  {backup_id:016x} of cluster {cluster:016x}, {size}"),
         format!("cuts    {} since {since}, at most {gap} ms apart", restore_times.len()),
         format!("sound   {}: {totals}", describe(&restore_point)),
     ];

@@ -44,10 +44,9 @@ pub(super) fn read_ids(store: &Store, runs: &[&BackupName]) -> Result<Vec<Stored
     let mut identified = Vec::new();
     for batch in runs.chunks(READ_AHEAD_PARTS) {
         thread::scope(|scope| {
-            let reads: Vec<_> = batch
-                .iter()
-                .map(|run| scope.spawn(|| identify_backup(&store.for_backup(run))))
-                .collect();
+            let stores = batch.iter().map(|run| store.for_backup(run));
+            let reads: Vec<_> =
+                stores.map(|run| scope.spawn(move || identify_backup(&run))).collect();
             reads.into_iter().try_for_each(|read| {
                 read.join().expect("reading does not panic").map(|run| identified.push(run))
             })
@@ -242,8 +241,7 @@ impl VerifiedBackup {
         activity: &str,
         mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<KeyTotals, Failure> {
-        let (mut totals, mut ticker) =
-            (KeyTotals { key_count: 0, digest: 0 }, ProgressPrinter::new());
+        let (mut totals, mut ticker) = (KeyTotals::default(), ProgressPrinter::new());
         let mut slots = 0;
         self.scratch.for_each_slot(&mut |content| {
             visit(content)?;
@@ -276,6 +274,7 @@ fn gap_warning(choice: Selector, point: &RestorePoint, next: Option<WallTime>) -
     Some(format!("{requested} is {place}: using {point}, which lacks the writes of {seconds:.1} s"))
 }
 
+#[derive(Default)]
 pub(super) struct KeyTotals {
     pub(super) key_count: usize,
     /// A hash of the data that is independent of the cluster that holds it.

@@ -100,9 +100,8 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     target.drain_in_flight(0)?;
     let evicted = if eviction_warned || MemorySettings::read(matches, &master, None)?.evicts_keys()
     {
-        TargetCluster::scan_slots(&master)?
-            .count_evicted(&mut backup, &hashes, &id)
-            .map_err(add_unfinished_hint)?
+        let mut rescanned = TargetCluster::scan_slots(&master)?;
+        rescanned.count_evicted(&mut backup, &hashes, &id).map_err(add_unfinished_hint)?
     } else {
         0
     };
@@ -210,11 +209,8 @@ impl TargetCluster {
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
         let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
         let resumed_backup = id.and_then(|it| u64::from_str_radix(it, 16).ok());
-        Ok(BackupFilter {
-            source: None,
-            target_cluster: Some(self.client.cluster()),
-            resumed_backup,
-        })
+        let target_cluster = Some(self.client.cluster());
+        Ok(BackupFilter { source: None, target_cluster, resumed_backup })
     }
 
     /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
@@ -344,9 +340,8 @@ impl TargetCluster {
         if std::mem::replace(&mut self.slots[slot.position()].hash, hash) == hash {
             return Ok(());
         }
-        for (number, (call, is_last)) in
-            dry_run::load_commands(&export, point.expiry_offsets.get(slot)).enumerate()
-        {
+        let commands = dry_run::load_commands(&export, point.expiry_offsets.get(slot));
+        for (number, (call, is_last)) in commands.enumerate() {
             let command = Command::CallSlot { slot, call: &call, reads: false };
             let ticket = self.client.submit(command).map_err(unfinished_error)?;
             let expected_hash = is_last.then_some(hash);

@@ -1,7 +1,7 @@
 //! Runs scheduled backups on a node.
 //!
 //! ```text
-//! cluster ──links──▶ the node's thread ──messages──▶ a child process (`worker`) ──▶ directory or object store
+//! cluster ──link_pool──▶ the node's thread ──messages──▶ a child process (`worker`) ──▶ directory or object store
 //! ```
 //!
 //! Object store libraries can panic, a network share can hang, and a store can return garbage. None of that may crash a

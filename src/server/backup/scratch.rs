@@ -14,6 +14,8 @@ use super::progress::{ProgressPrinter, format_size, log};
 use super::spool::{Spool, interleaved_buckets};
 use super::store::Store;
 
+type SlotVisitor<'a> = &'a mut dyn FnMut(&SlotContent) -> Result<(), Failure>;
+
 /// Temporary storage from which a backup's slots are rebuilt as of a restore point.
 pub(super) struct ScratchSpace {
     store: Store,
@@ -101,10 +103,7 @@ impl ScratchSpace {
     }
 
     /// Rebuilds each slot once and passes it to `visit`, in an order that fills all groups evenly.
-    pub(super) fn for_each_slot(
-        &mut self,
-        visit: &mut dyn FnMut(&SlotContent) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+    pub(super) fn for_each_slot(&mut self, visit: SlotVisitor<'_>) -> Result<(), Failure> {
         if self.is_within_limit() {
             return self.rebuild_slots(&SlotSet::full(), visit);
         }
@@ -119,11 +118,7 @@ impl ScratchSpace {
         self.bytes <= self.bytes_max
     }
 
-    fn rebuild_slots(
-        &mut self,
-        slots: &SlotSet,
-        visit: &mut dyn FnMut(&SlotContent) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+    fn rebuild_slots(&mut self, slots: &SlotSet, visit: SlotVisitor<'_>) -> Result<(), Failure> {
         interleaved_buckets().try_for_each(|bucket| {
             self.spool.rebuild_bucket(bucket, slots)?.try_for_each(|it| visit(&it?))
         })
@@ -136,11 +131,8 @@ impl ScratchSpace {
         self.spool.clear();
         let numbers = batch.parts().take_while(|&it| it < self.committed_parts as u64);
         for (download, number) in download_parts(&self.store, numbers) {
-            let failed = |cause| {
-                Failure::general(format!(
-                    "{cause}; the backup must stay readable until the command ends"
-                ))
-            };
+            let remedy = "the backup must stay readable until the command ends";
+            let failed = |cause| Failure::general(format!("{cause}; {remedy}"));
             let changed = |_| {
                 failed(format!("{} has changed since it was checked", self.store.full_path(number)))
             };

@@ -55,11 +55,8 @@ pub(super) fn select_backup(
         latest.is_none_or(|it| name.time <= BackupName::format_time(&format_time(it)))
     };
     let runs = reading::read_ids(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
-    let query = BackupFilter {
-        source,
-        resumed_backup: query.resumed_backup.filter(|_| latest.is_none()),
-        ..query
-    };
+    let resumed_backup = query.resumed_backup.filter(|_| latest.is_none());
+    let query = BackupFilter { source, resumed_backup, ..query };
     let BackupCandidates { backups: runs, cluster, warning } =
         query.candidates(&runs).map_err(Failure::general)?;
     if let Some(warning) = &warning {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use sunstar_admin::PlacementView;
+use sunstar_admin::{GroupPlacement, PlacementView};
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 /// The approximate number of slot ranges per group. More would balance the nodes better but enlarge the shard map.
@@ -25,22 +25,15 @@ pub(super) struct SlotOwner {
 
 /// Returns the groups that are not leaving, each with its slots in the current shard map.
 pub(super) fn current_owners(view: &PlacementView) -> Vec<SlotOwner> {
-    let staying = view.groups.iter().filter(|it| !it.leaving);
-    staying
-        .map(|it| SlotOwner {
-            group: it.group,
-            members: it.members.clone(),
-            slots: it.slots.clone(),
-        })
-        .collect()
+    let owner = |GroupPlacement { group, members, slots, .. }| SlotOwner { group, members, slots };
+    view.groups.iter().filter(|it| !it.leaving).cloned().map(owner).collect()
 }
 
 /// The sum of `slot_bytes` over the slots that `node` holds.
 pub(super) fn bytes_on_node(owners: &[SlotOwner], node: NodeId, slot_bytes: &[u64]) -> u64 {
     let runs = owners.iter().filter(|it| it.members.contains(&node)).flat_map(|it| &it.slots);
-    runs.flat_map(|&(first, last)| first..=last)
-        .filter_map(|slot| slot_bytes.get(usize::from(slot)))
-        .sum()
+    let slots = runs.flat_map(|&(first, last)| first..=last);
+    slots.filter_map(|slot| slot_bytes.get(usize::from(slot))).sum()
 }
 
 /// Returns the memory utilization of the fullest node, in parts per million.
@@ -116,22 +109,16 @@ mod tests {
                 (if seed % 2 == 0 { 6 } else { random.u32(4..10) }, vec![0; SLOT_COUNT.into()]);
             (0..500).for_each(|_| slot_bytes[random.usize(..2_000)] += 1_000);
             let node = |number: u32| NodeId((number % nodes).into());
-            let owner = |at| SlotOwner {
-                group: GroupId(at),
-                members: (at..at + 3).map(node).collect(),
-                slots: Vec::new(),
-            };
+            let members = |first: u32| (first..first + 3).map(node).collect();
+            let owner = |at| SlotOwner { group: GroupId(at), members: members(at), slots: vec![] };
             let weight = |at| if seed % 2 == 0 && at < 3 { 3 } else { 1 };
             // Size the nodes so that three replicas of the data fill 90 % of their total capacity.
             let unit = 3 * 500_000 * 10 / 9 / (0..nodes).map(weight).sum::<u64>();
             let capacities = (0..nodes).map(|at| (node(at), unit * weight(at))).collect();
-            let owners =
-                balance_slots(&(0..nodes).map(owner).collect::<Vec<_>>(), &slot_bytes, &capacities)
-                    .unwrap();
-            assert!(
-                peak_usage(&owners, &slot_bytes, &capacities) <= FULL_UTILIZATION,
-                "seed {seed}"
-            );
+            let empty: Vec<_> = (0..nodes).map(owner).collect();
+            let owners = balance_slots(&empty, &slot_bytes, &capacities).unwrap();
+            let peak = peak_usage(&owners, &slot_bytes, &capacities);
+            assert!(peak <= FULL_UTILIZATION, "seed {seed}");
             let mut slots: Vec<_> =
                 owners.iter().flat_map(|it| &it.slots).flat_map(|it| it.0..=it.1).collect();
             slots.sort_unstable();

@@ -163,11 +163,8 @@ impl Layers {
     /// Returns the value supplied for the setting `name`, or else its default, which may be empty.
     pub(crate) fn get(&self, name: &str) -> RawValue {
         let found = setting_index(name).expect("a setting of the table");
-        let default = || RawValue {
-            text: SETTINGS[found].default.to_owned(),
-            origin: SettingOrigin::Default,
-        };
-        self.values[found].clone().unwrap_or_else(default)
+        let (text, origin) = (SETTINGS[found].default, SettingOrigin::Default);
+        self.values[found].clone().unwrap_or_else(|| RawValue { text: text.to_owned(), origin })
     }
 
     /// Builds an error saying that the value of the setting `name` is invalid.
@@ -296,10 +293,6 @@ mod tests {
         layers.add_file(Path::new("x.toml"), text).map(|()| layers)
     }
 
-    fn setting_by_name(name: &str) -> &'static Setting {
-        &SETTINGS[setting_index(name).expect("known")]
-    }
-
     #[test]
     fn each_layer_overrides_those_below_it() {
         let mut layers = Layers::new();
@@ -309,7 +302,7 @@ mod tests {
         let variable = ("SUNSTAR_NODE_ID".to_owned(), "n3".to_owned());
         assert!(layers.add_environment([variable].into_iter()).is_empty());
         assert_eq!(layers.get("node.id").text, "n3");
-        layers.add_flag(setting_by_name("node.id"), "n4");
+        layers.add_flag(&SETTINGS[setting_index("node.id").expect("known")], "n4");
         let given = layers.get("node.id");
         assert_eq!((given.text.as_str(), given.origin), ("n4", SettingOrigin::Flag("node-id")));
         assert_eq!(layers.get("reactor.smp").origin.to_string(), "file x.toml");

@@ -107,10 +107,8 @@ fn initial_cluster(
     let cores =
         u32::try_from(nodes.len() * settings.node.smp).expect("bounded by NODES_MAX × CORES_MAX");
     // Without `--initial-nodes`, the address is left out of the cluster ID, so a single node may change its ports.
-    let named: Vec<(NodeId, &str)> = nodes
-        .iter()
-        .map(|node| (node.id, if is_alone { "" } else { node.peer_address.as_str() }))
-        .collect();
+    let named: Vec<(NodeId, &str)> =
+        nodes.iter().map(|it| (it.id, if is_alone { "" } else { &it.peer_address[..] })).collect();
     let lane_counts = InitialLaneCounts::new(&settings.cluster_name, &named, settings.lane_count);
     let (count, identity_hash) = resolve_lanes(&lane_counts, nodes.len(), settings)
         .map_err(|cause| layers.error("cluster.lanes", &cause))?;
@@ -124,13 +122,12 @@ fn initial_cluster(
         );
         layers.error("cluster.lanes", &cause)
     })?;
-    let groups_from_cpu_count = settings.group_count.is_none();
     Ok(InitialCluster {
         nodes,
         identity_hash,
         lane_counts,
         group_count,
-        groups_from_cpu_count,
+        groups_from_cpu_count: settings.group_count.is_none(),
         shard_map,
     })
 }
@@ -164,9 +161,7 @@ fn resolve_lanes(
             )
         });
     };
-    if found.is_none()
-        && placement_policy.replicas.is_some_and(|replicas| u16::from(replicas) < count)
-    {
+    if found.is_none() && placement_policy.replicas.is_some_and(|it| u16::from(it) < count) {
         return Err("each lane is led by another replica: lower it, or raise --replicas".to_owned());
     }
     if found.is_none() && count > 1 && !version_max.rules().founds_with_lanes() {

@@ -127,22 +127,17 @@ impl Config {
             }
             Membership::Joining(_) => {
                 let kept = StoredMap::read(data_dir).map_err(Failure::general)?;
-                let StoredMap { cluster, map } = kept.ok_or_else(|| {
-                    let directory = data_dir.display();
-                    Failure::general(format!(
-                        "`{directory}` holds no shard map: the node never joined"
-                    ))
-                })?;
+                let directory = data_dir.display();
+                let cause = format!("`{directory}` holds no shard map: the node never joined");
+                let StoredMap { cluster, map } = kept.ok_or_else(|| Failure::general(cause))?;
                 ClusterInfo { cluster, group_count: 0, shard_map: map }
             }
         })
     }
 
     /// Builds the `NodeConfig` for the `io` crate, as a member of the given cluster.
-    pub(crate) fn node_config_for(
-        &self,
-        ClusterInfo { cluster, group_count, shard_map }: ClusterInfo,
-    ) -> Result<NodeConfig, Failure> {
+    pub(crate) fn node_config_for(&self, info: ClusterInfo) -> Result<NodeConfig, Failure> {
+        let ClusterInfo { cluster, group_count, shard_map } = info;
         let Settings { node, resp_config, resp_addr, resp_plain_addr, .. } = &self.settings;
         let data_dir = std::path::absolute(&node.data_dir).map_err(|error| {
             Failure::usage(format!("node.data_dir = `{}`: {error}", node.data_dir.display()))
@@ -176,11 +171,10 @@ impl Config {
             groups: (!first.groups_from_cpu_count).then_some(first.group_count),
             state: self.settings.initial_state,
         });
-        let initial_lanes = first.map(|first| first.lane_counts.clone()).unwrap_or_default();
         Ok(NodeConfig {
             cluster,
             founding,
-            initial_lanes,
+            initial_lanes: first.map(|first| first.lane_counts.clone()).unwrap_or_default(),
             data_dir,
             shard_map,
             initial_groups: group_count,

@@ -15,9 +15,8 @@ pub(super) fn fit_to_machine(
     if node.cpuset.is_empty() {
         node.cpuset.clone_from(&machine.cpus);
     }
-    machine
-        .check_cpus_allowed(&node.cpuset)
-        .map_err(|cause| layers.error("reactor.cpuset", &cause))?;
+    let allowed = machine.check_cpus_allowed(&node.cpuset);
+    allowed.map_err(|cause| layers.error("reactor.cpuset", &cause))?;
     node.cpu_quota = machine.cpu_quota;
     resolve_overprovisioned(node, layers, machine)?;
     let (cpus, smp) = (node.cpuset.len(), node.smp);
@@ -57,9 +56,8 @@ fn resolve_overprovisioned(
     node.overprovisioned |= is_open && machine.cpu_quota.is_some();
     if node.overprovisioned {
         if layers.is_set(polling) && node.idle_poll_time_us > 0 {
-            return Err(
-                layers.error(polling, "polling and --overprovisioned exclude each other: drop one")
-            );
+            let cause = "polling and --overprovisioned exclude each other: drop one";
+            return Err(layers.error(polling, cause));
         }
         node.idle_poll_time_us = 0;
     }

@@ -27,7 +27,7 @@ fn expect_initial(config: &Config) -> &InitialCluster {
     }
 }
 
-const THREE_NODES: &str = "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2";
+const THREE_NODES: (&str, &str) = ("cluster.initial_nodes", "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2");
 
 #[test]
 fn default_is_a_single_node_on_all_cpus() {
@@ -61,9 +61,8 @@ fn cluster_id_is_shared_and_ignores_a_single_nodes_ports() {
     let there = parse_flags(&[("network.peer_addr", "127.0.0.1:9")]).expect("valid");
     assert_eq!(expect_initial(&here).identity_hash, expect_initial(&there).identity_hash);
 
-    let one = parse_flags(&[("cluster.initial_nodes", THREE_NODES)]).expect("valid");
-    let two =
-        parse_flags(&[("cluster.initial_nodes", THREE_NODES), ("node.id", "n2")]).expect("valid");
+    let one = parse_flags(&[THREE_NODES]).expect("valid");
+    let two = parse_flags(&[THREE_NODES, ("node.id", "n2")]).expect("valid");
     assert_eq!(expect_initial(&one).identity_hash, expect_initial(&two).identity_hash);
     assert_eq!(expect_initial(&one).shard_map, expect_initial(&two).shard_map);
     assert_eq!(expect_initial(&one).group_count, 9);
@@ -72,9 +71,7 @@ fn cluster_id_is_shared_and_ignores_a_single_nodes_ports() {
 
 #[test]
 fn only_multiple_lanes_change_the_cluster_id_and_shard_map() {
-    let parse_with = |flags: &[(&str, &str)]| {
-        parse_flags(&[&[("cluster.initial_nodes", THREE_NODES)], flags].concat())
-    };
+    let parse_with = |flags: &[(&str, &str)]| parse_flags(&[&[THREE_NODES], flags].concat());
     let [unset, one, three] =
         ["", "1", "3"].map(|lanes| parse_with(&[("cluster.lanes", lanes)]).expect("valid"));
     let [unset, one, three] = [&unset, &one, &three].map(expect_initial);
@@ -114,13 +111,10 @@ fn invalid_settings_are_rejected_with_a_remedy() {
         (&[("node.id", "x")], "not a node id"),
         (&[("network.client_addr", "here")], "0.0.0.0:7400"),
         (&[("network.client_addr", "0.0.0.0:7400")], "--initial-nodes"),
-        (
-            &[("cluster.initial_nodes", THREE_NODES), ("node.id", "n4")],
-            "this node, n4, is not among them",
-        ),
+        (&[THREE_NODES, ("node.id", "n4")], "this node, n4, is not among them"),
         (&[("cluster.initial_nodes", "n1=a:1")], "no client address"),
         (&[("cluster.join", "n1")], "has no port"),
-        (&[("cluster.initial_nodes", THREE_NODES), ("cluster.join", "a:7402")], "drop --join"),
+        (&[THREE_NODES, ("cluster.join", "a:7402")], "drop --join"),
         (&[("cluster.groups", "4"), ("cluster.join", "a:7402")], "ctl join"),
         (&[("network.peer_addr", "0.0.0.0:1"), ("cluster.join", "a:7402")], "--join-as"),
         (&[("cluster.join_as", "a:1"), ("cluster.join", "a:7402")], "no client address"),
@@ -179,7 +173,7 @@ fn more_cores_than_cpus_need_overprovisioning() {
 
 #[test]
 fn printed_config_round_trips() {
-    for flags in [&[][..], &[("cluster.initial_nodes", THREE_NODES), ("reactor.memory", "1GiB")]] {
+    for flags in [&[][..], &[THREE_NODES, ("reactor.memory", "1GiB")]] {
         let layers = layers(flags);
         let config = Config::from_layers(&layers, &test_machine()).expect("valid");
         let printed = config.to_toml(&layers);
@@ -199,7 +193,7 @@ fn printed_config_round_trips() {
 /// Any file content is either parsed or rejected with an error message.
 #[test]
 fn mutated_config_does_not_panic() {
-    let given = layers(&[("cluster.initial_nodes", THREE_NODES), ("reactor.memory", "1GiB")]);
+    let given = layers(&[THREE_NODES, ("reactor.memory", "1GiB")]);
     let valid = Config::from_layers(&given, &test_machine()).expect("valid").to_toml(&given);
     let mut random = fastrand::Rng::with_seed(9);
     let (mut accepted, mut refused) = (0, 0);
@@ -287,7 +281,7 @@ fn an_empty_value_is_printed_where_it_overrides_a_default() {
 #[test]
 fn each_setting_is_stored_in_its_own_field() {
     let scalars = ["n7", "1", "77", "true", "false"];
-    let addresses = ["a:1", "a:1/a:2", THREE_NODES, "127.0.0.1:1"];
+    let addresses = ["a:1", "a:1/a:2", THREE_NODES.1, "127.0.0.1:1"];
     let choices = ["refuse", "existing", "epoll", "io_uring-basic", "allow", "admin", "json"];
     let texts = [&scalars[..], &addresses, &["48MiB"], &choices, &["g1-2-3-4-f2ea9ee8"]].concat();
     let print = |settings: &mut Settings| -> Vec<String> {

@@ -184,9 +184,8 @@ pub(super) const REPLICAS: CustomType<u8> = CustomType {
     toml_type: TomlType::Integer,
     parse: |text| {
         let count = text.parse().ok().filter(|count| REPLICA_COUNTS.contains(count));
-        count.ok_or_else(|| {
-            "write 1, 3, 5 or 7: an even number survives no more than one less".to_owned()
-        })
+        let wrong = "write 1, 3, 5 or 7: an even number survives no more than one less";
+        count.ok_or_else(|| wrong.to_owned())
     },
     print: u8::to_string,
 };
@@ -222,11 +221,8 @@ pub(super) const LISTEN_ADDRESSES: CustomType<Vec<SocketAddr>> = CustomType {
     parse: |text| {
         let wrong =
             "write IP addresses and ports to listen on, such as 0.0.0.0:6379, commas between";
-        match text
-            .split(',')
-            .map(|part| LISTEN_ADDRESS.parse(part.trim()))
-            .collect::<Result<Vec<_>, _>>()
-        {
+        let addresses = text.split(',').map(|part| LISTEN_ADDRESS.parse(part.trim()));
+        match addresses.collect::<Result<Vec<_>, _>>() {
             Ok(addresses) if addresses.len() <= LISTENERS_MAX => Ok(addresses),
             Ok(_) => Err(format!("at most {LISTENERS_MAX} addresses are possible")),
             Err(_) if text == "none" => Ok(Vec::new()),
@@ -247,9 +243,8 @@ pub(super) const ADDRESS_LIST: CustomType<Vec<String>> = CustomType::text(
 
 pub(super) const ADMIN_ADDRESS: CustomType<String> = CustomType {
     parse: |text| {
-        parse_address(text).map_err(|cause| {
-            format!("{cause}; write the administration address of a node that runs")
-        })
+        let remedy = "write the administration address of a node that runs";
+        parse_address(text).map_err(|cause| format!("{cause}; {remedy}"))
     },
     ..TEXT
 };

@@ -99,10 +99,8 @@ fn user_command() -> Command {
         .num_args(0..)
         .allow_hyphen_values(true)
         .help("Rules of ACL SETUSER, such as on '~app:*' +@read; they come after all options");
-    let password = Arg::new("new-password-file")
-        .long("new-password-file")
-        .value_name("FILE")
-        .help("After the rules, give the user the password in this file");
+    let help = "After the rules, give the user the password in this file";
+    let password = value_flag("new-password-file", "FILE", help);
     parent_command("user", "List and change the cluster's users")
         .subcommand(admin_command("list", "List the users and their rules"))
         .subcommand(

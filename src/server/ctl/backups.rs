@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 use sunstar_admin::{PlacementOperation, PlacementView};
 use sunstar_backup_driver::wall_time;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::table::render;
-use sunstar_cli::{is_json, required_arg, seconds};
+use sunstar_cli::{is_json, required_arg, seconds, value_flag};
 use sunstar_metrics::SupervisionReport;
 use sunstar_placement::{BackupEntry, BackupStage, CatalogueChange, Schedule, mebibytes};
 use sunstar_remote::admin_request::AdminError;
@@ -39,27 +39,19 @@ struct Retention {
 
 pub(super) fn command() -> Command {
     let location = |help: &'static str| required_arg("location", "DIR|URL", help);
-    let every = Arg::new("every").long("every").value_name("DURATION");
-    let keep = Arg::new("keep").long("keep").value_name("COUNT|DURATION|all");
+    let every = value_flag("every", "DURATION", "Take one in each such period; at first 24h");
+    let help = "Keep this many, those of this long, or all; at first 14d";
+    let keep = value_flag("keep", "COUNT|DURATION|all", help);
     let schedule = admin_command("schedule", "Have the cluster take backups and delete old ones")
         .arg(location("An absolute path on the nodes, or an s3://, gs:// or az:// URL"))
-        .arg(every.value_parser(seconds::parse).help("Take one in each such period; at first 24h"))
-        .arg(
-            keep.value_parser(parse_retention)
-                .help("Keep this many, those of this long, or all; at first 14d"),
-        )
+        .args([every.value_parser(seconds::parse), keep.value_parser(parse_retention)])
         .after_help(SCHEDULE_HELP);
+    let unschedule =
+        admin_command("unschedule", "End the schedule, and leave its backups where they are");
+    let forget = admin_command("forget", "Take a backup off the list, and leave its files");
     admin_command("backups", "List the cluster's backups, or change their schedule")
         .args_conflicts_with_subcommands(true)
-        .subcommand(schedule)
-        .subcommand(admin_command(
-            "unschedule",
-            "End the schedule, and leave its backups where they are",
-        ))
-        .subcommand(
-            admin_command("forget", "Take a backup off the list, and leave its files")
-                .arg(location("As it is listed")),
-        )
+        .subcommands([schedule, unschedule, forget.arg(location("As it is listed"))])
 }
 
 fn parse_retention(text: &str) -> Result<Retention, String> {
@@ -67,13 +59,10 @@ fn parse_retention(text: &str) -> Result<Retention, String> {
     let backup_count =
         if text.eq_ignore_ascii_case("all") { Ok(Schedule::KEEP_ALL) } else { text.parse() };
     let max_age_s = if backup_count.is_ok() { 0 } else { seconds::parse(text)? };
+    let is_unit_ambiguous = seconds::has_unit(text, "m");
     match (backup_count.unwrap_or(0), max_age_s) {
         (0, 0) => Err("keep at least one, or write `all` to delete none".to_owned()),
-        (backup_count, max_age_s) => Ok(Retention {
-            backup_count,
-            max_age_s,
-            is_unit_ambiguous: seconds::has_unit(text, "m"),
-        }),
+        (backup_count, max_age_s) => Ok(Retention { backup_count, max_age_s, is_unit_ambiguous }),
     }
 }
 
@@ -141,12 +130,9 @@ fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, 
             entry
         };
         let backups: Vec<_> = backups.iter().map(entry).collect();
-        let (schedule, newest_ms, troubles) =
-            (&status.schedule, status.newest_ms, &status.troubles);
-        format!(
-            "{}\n",
-            json!({ "schedule": schedule, "newest_ms": newest_ms, "troubles": troubles, "backups": backups })
-        )
+        let (schedule, troubles) = (&status.schedule, &status.troubles);
+        let all = json!({ "schedule": schedule, "newest_ms": status.newest_ms, "troubles": troubles, "backups": backups });
+        format!("{all}\n")
     } else {
         let mut lines = vec![SupervisionReport::new(outlook, &[], wall_time()).backups];
         lines.extend(status.troubles.iter().map(|warning| format!("warning: {warning}")));

@@ -20,6 +20,8 @@ use super::views::{PendingMoves, all_groups, format_nodes, groups_table, lane_id
 
 const POLLS_PER_PROGRESS_LINE: u128 = 20;
 
+type ChangeResult<T = PlacementView> = Result<T, ChangeError>;
+
 /// A parsed command that changes the shard map.
 #[derive(Debug)]
 pub(crate) struct ChangeCommand {
@@ -52,34 +54,31 @@ impl ChangeCommand {
         let group = |id: &str| parse_group(&text(id).unwrap_or_default());
         let node = || text("node").unwrap_or_default().parse::<NodeId>().map_err(Failure::usage);
         let number = |id: &str| matches.try_get_one::<u64>(id).ok().flatten().copied();
+        let single = MapChange::SingleOperation;
         let change = match name {
             "join" => {
                 let count = |id| u16::try_from(number(id).unwrap_or(1)).map_err(Failure::usage);
                 let (groups, lanes) = (count("groups")?.into(), count("lanes")?);
-                MapChange::SingleOperation(PlacementOperation::Join { groups, lanes })
+                single(PlacementOperation::Join { groups, lanes })
             }
             "leave" => {
                 let groups = text("groups").unwrap_or_default();
                 let groups = groups.split(',').map(parse_group).collect::<Result<_, _>>()?;
-                MapChange::SingleOperation(PlacementOperation::Leave { groups })
+                single(PlacementOperation::Leave { groups })
             }
-            "forget" => {
-                MapChange::SingleOperation(PlacementOperation::Forget { group: group("group")? })
-            }
+            "forget" => single(PlacementOperation::Forget { group: group("group")? }),
             "move" if let Some(source) = text("half-of") => {
                 MapChange::MoveHalfOfSlots { from: parse_group(&source)?, to: group("to")? }
             }
             "move" => {
                 let slots = slot_runs::parse(&text("slots").unwrap_or_default());
                 let (slots, to) = (slots.map_err(Failure::usage)?, group("to")?);
-                MapChange::SingleOperation(PlacementOperation::Move { slots, to })
+                single(PlacementOperation::Move { slots, to })
             }
-            "gather" => MapChange::SingleOperation(PlacementOperation::Gather {
-                auto: matches.get_flag("auto"),
-            }),
-            "spread" => MapChange::SingleOperation(PlacementOperation::Spread {}),
-            "drain" => MapChange::SingleOperation(PlacementOperation::Drain { node: node()? }),
-            "undrain" => MapChange::SingleOperation(PlacementOperation::Undrain { node: node()? }),
+            "gather" => single(PlacementOperation::Gather { auto: matches.get_flag("auto") }),
+            "spread" => single(PlacementOperation::Spread {}),
+            "drain" => single(PlacementOperation::Drain { node: node()? }),
+            "undrain" => single(PlacementOperation::Undrain { node: node()? }),
             "decommission" => MapChange::Decommission(node()?),
             _ => unreachable!("every command is matched above"),
         };
@@ -101,7 +100,7 @@ impl ChangeCommand {
         print_outcome(self.execute(), self.as_json, groups_table)
     }
 
-    fn execute(&self) -> Result<PlacementView, ChangeError> {
+    fn execute(&self) -> ChangeResult {
         match &self.change {
             MapChange::SingleOperation(operation) => self.submit_and_wait(operation),
             MapChange::MoveHalfOfSlots { from, to } => {
@@ -112,10 +111,7 @@ impl ChangeCommand {
         }
     }
 
-    fn submit_and_wait(
-        &self,
-        operation: &PlacementOperation,
-    ) -> Result<PlacementView, ChangeError> {
+    fn submit_and_wait(&self, operation: &PlacementOperation) -> ChangeResult {
         let view = self.submit(operation)?;
         let Some(time) = self.timeout else { return Ok(view) };
         let mut timer = PollTimer::with_timeout(time);
@@ -139,7 +135,7 @@ impl ChangeCommand {
         }
     }
 
-    fn decommission(&self, node: NodeId) -> Result<PlacementView, ChangeError> {
+    fn decommission(&self, node: NodeId) -> ChangeResult {
         match self.master.request(&PlacementOperation::Drain { node }.force_if(self.is_forced)) {
             // The node is already drained or draining, so continue with the remaining steps.
             Err(error) if error.has_reason(GroupError::NoChange) => {}
@@ -157,7 +153,7 @@ impl ChangeCommand {
     }
 
     /// Waits until all slots and replicas have migrated to the places that the shard map assigns them.
-    fn await_moves(&self, epoch: u64, timer: &mut PollTimer) -> Result<PlacementView, ChangeError> {
+    fn await_moves(&self, epoch: u64, timer: &mut PollTimer) -> ChangeResult {
         self.poll_until_done(timer, |view| {
             let moves = PendingMoves::from_view(view);
             if view.epoch < epoch || !moves.is_done() {
@@ -173,11 +169,7 @@ impl ChangeCommand {
     }
 
     /// Waits until `node` holds no replicas, ignoring groups that have neither slots nor a quorum.
-    fn await_drain(
-        &self,
-        node: NodeId,
-        timer: &mut PollTimer,
-    ) -> Result<PlacementView, ChangeError> {
+    fn await_drain(&self, node: NodeId, timer: &mut PollTimer) -> ChangeResult {
         self.poll_until_done(timer, |view| {
             let (mut hosted, mut leader_count, mut unknown) = (Vec::new(), 0, 0);
             for group in all_groups(view).filter(|it| !it.stranded).flat_map(lane_ids) {
@@ -197,14 +189,10 @@ impl ChangeCommand {
             }
             let total = all_groups(view).flat_map(lane_ids).count();
             let names = hosted.iter().take(8).map(String::as_str).collect::<Vec<_>>().join(",");
-            let mut text = format!(
-                "{node} holds {} of {total} groups ({names}), leads {leader_count}",
-                hosted.len()
-            );
-            if unknown > 0 {
-                text = format!("{text}; no answer from {unknown}");
-            }
-            Some(text)
+            let count = hosted.len();
+            let text =
+                format!("{node} holds {count} of {total} groups ({names}), leads {leader_count}");
+            Some(if unknown > 0 { format!("{text}; no answer from {unknown}") } else { text })
         })
     }
 
@@ -213,7 +201,7 @@ impl ChangeCommand {
         &self,
         timer: &mut PollTimer,
         mut what_is_left: impl FnMut(&PlacementView) -> Option<String>,
-    ) -> Result<PlacementView, ChangeError> {
+    ) -> ChangeResult {
         let mut last = String::new();
         loop {
             match self.master.placement() {
@@ -262,10 +250,7 @@ fn parse_group(text: &str) -> Result<GroupId, Failure> {
     text.trim().parse::<GroupId>().map_err(Failure::usage)
 }
 
-fn upper_half_of_slots(
-    view: &PlacementView,
-    group: GroupId,
-) -> Result<Vec<slot_runs::Run>, ChangeError> {
+fn upper_half_of_slots(view: &PlacementView, group: GroupId) -> ChangeResult<Vec<slot_runs::Run>> {
     let known = view.groups.iter().find(|placed| placed.group == group);
     let placed = known.ok_or_else(|| {
         invalid_request(&format!("there is no {group}"), "`sunstar ctl groups` lists the groups")

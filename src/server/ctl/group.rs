@@ -84,10 +84,8 @@ impl GroupCommand {
             }
             match self.request(self.next_request(&timer)) {
                 Ok(now) => members = now,
-                Err(error)
-                    if error.can_retry()
-                        || error.is_no_response()
-                        || error.has_reason(GroupError::UnderWay) => {}
+                Err(error) if error.can_retry() || error.is_no_response() => {}
+                Err(error) if error.has_reason(GroupError::UnderWay) => {}
                 Err(error) => return Err(error.into()),
             }
             if is_reverted(&self.operation, &members) {
@@ -237,11 +235,9 @@ mod tests {
     }
 
     fn group_members(voters: &[u64], learners: &[u64], voters_next: &[u64]) -> GroupMembers {
-        let progress = |&node| MemberProgress {
-            node,
-            up: true,
-            match_index: Index(90 + node.0),
-            lag: 10 - node.0,
+        let progress = |&node: &NodeId| {
+            let match_index = Index(90 + node.0);
+            MemberProgress { node, up: true, match_index, lag: 10 - node.0 }
         };
         GroupMembers {
             group: GroupId(1),

@@ -94,10 +94,9 @@ impl ReplaceCommand {
 
 /// Builds the error for a replacement that has not finished in time.
 fn timeout_error(replacement: &Replacement) -> ChangeError {
-    let text = format!(
-        "the replacement is not finished; repeat the command to continue it:\n{}",
-        replacement_table(replacement)
-    );
+    let table = replacement_table(replacement);
+    let text =
+        format!("the replacement is not finished; repeat the command to continue it:\n{table}");
     let json = serde_json::json!({ "reason": "late", "replacement": replacement });
     ChangeError { failure: Failure::unreachable(text), json }
 }

@@ -40,26 +40,22 @@ pub(super) fn commands() -> [Command; 6] {
     let balance = value_flag("balance", "on|off", "Even out the nodes' bytes and load")
         .value_parser(clap::builder::BoolishValueParser::new());
     let leader_zone = value_flag("leader-zone", "ZONE", "Have leaders in this zone, or in any");
+    let about_policy =
+        "Show or change the number of replicas, repair, balancing and the leaders' zone";
+    let about_unpin = "Let the cluster change these groups again, also those placed by hand";
     [
         admin_command("plan", "Show what the cluster does next by itself, and why")
             .args([pause.conflicts_with("resume"), resume, watch_flag()])
             .after_help(PLAN_HELP),
-        admin_command(
-            "policy",
-            "Show or change the number of replicas, repair, balancing and the leaders' zone",
-        )
-        .args([replicas, replace_after, balance, leader_zone, force_flag()])
-        .after_help(POLICY_HELP),
+        admin_command("policy", about_policy)
+            .args([replicas, replace_after, balance, leader_zone, force_flag()])
+            .after_help(POLICY_HELP),
         admin_command("away", "Mark a node as under maintenance, so that it is not replaced")
             .arg(&node),
         admin_command("back", "End a node's maintenance").arg(node),
         admin_command("pin", "Keep the cluster from changing these groups, even to repair them")
             .arg(&groups),
-        admin_command(
-            "unpin",
-            "Let the cluster change these groups again, also those placed by hand",
-        )
-        .arg(groups),
+        admin_command("unpin", about_unpin).arg(groups),
     ]
 }
 
@@ -114,10 +110,8 @@ fn parse_change(name: &str, matches: &ArgMatches) -> Result<Option<PlacementOper
 
 /// Rejects a zone that no node is in, because a typo would otherwise silently have no effect.
 fn check_zone_exists(zone: &str, master: &MasterClient) -> Result<(), Failure> {
-    let view = master.placement()?;
-    if zone.is_empty()
-        || view.outlook.is_none_or(|it| it.policy.zones.values().any(|it| it == zone))
-    {
+    let outlook = master.placement()?.outlook;
+    if zone.is_empty() || outlook.is_none_or(|it| it.policy.zones.values().any(|it| it == zone)) {
         return Ok(());
     }
     Err(Failure::general(format!(

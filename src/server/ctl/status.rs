@@ -252,15 +252,12 @@ pub(crate) mod tests {
     #[test]
     fn clock_skew_is_reported() {
         let mut status = sample_status(true);
-        let render = |status: &NodeStatus| {
-            status.peers().filter_map(|peer| clock_skew_note(status, peer)).collect::<Vec<_>>()
-        };
         let peer = |node: u64, ahead_us: i64| json!({ "node": node, "clock": { "ahead_us": ahead_us, "within_us": 400 } });
         status.json["peers"] =
             json!([peer(2, 1_234_567), peer(3, -1_234_567), peer(4, 10_400), { "node": 5 }]);
-        let render = render(&status);
-        assert_eq!(render.len(), 1, "{render:?}");
-        assert!(render[0].contains("n2 is 1234 ms ahead of that of n1"), "{render:?}");
+        let notes: Vec<_> = status.peers().filter_map(|it| clock_skew_note(&status, it)).collect();
+        assert_eq!(notes.len(), 1, "{notes:?}");
+        assert!(notes[0].contains("n2 is 1234 ms ahead of that of n1"), "{notes:?}");
     }
 
     #[test]

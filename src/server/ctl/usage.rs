@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::process::ExitCode;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use sunstar_base::slot_runs::{self, Run};
-use sunstar_cli::is_json;
 use sunstar_cli::table::render;
+use sunstar_cli::{is_json, value_flag};
 use sunstar_metrics::{KeyspaceUsage, TopKey};
 use sunstar_placement::mebibytes;
 use sunstar_remote::master::{MasterClient, admin_command};
@@ -22,17 +22,10 @@ Commands are sampled, and averaged over about ten seconds. Large keys are looked
 slots. It takes the right to read every key, because it shows their names.";
 
 pub(super) fn command() -> Command {
-    let slots = Arg::new("slots")
-        .long("slots")
-        .value_name("SLOTS")
-        .value_parser(slot_runs::parse)
-        .help("List each of these slots that is in use, such as 0-99,200 or 0-16383");
-    admin_command(
-        "usage",
-        "Show bytes and commands by group and slot, and the hottest and largest keys",
-    )
-    .args([slots, watch_flag()])
-    .after_help(HELP)
+    let help = "List each of these slots that is in use, such as 0-99,200 or 0-16383";
+    let slots = value_flag("slots", "SLOTS", help).value_parser(slot_runs::parse);
+    let about = "Show bytes and commands by group and slot, and the hottest and largest keys";
+    admin_command("usage", about).args([slots, watch_flag()]).after_help(HELP)
 }
 
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
@@ -44,9 +37,8 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
             Err(error) => return CommandOutput::from_error(&error, as_json),
         };
         for (group, runs) in usage.groups.iter_mut().zip(runs.iter().cycle()) {
-            group
-                .slots
-                .retain(|it| runs.iter().any(|&(first, last)| (first..=last).contains(&it.0)));
+            let is_listed = |slot| runs.iter().any(|&(first, last)| (first..=last).contains(&slot));
+            group.slots.retain(|it| is_listed(it.0));
         }
         let text = match runs {
             _ if as_json => format!("{}\n", serde_json::to_string(&usage).expect("plain data")),

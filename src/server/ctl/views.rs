@@ -109,15 +109,14 @@ fn nodes_table(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
     let mut rows = vec![header_row(&headings)];
     let policy = view.outlook.as_ref().map(|it| it.policy.clone()).unwrap_or_default();
     for NodePlacement { node, client_address, peer_address, draining } in &view.nodes {
-        let count = |predicate: &dyn Fn(&&GroupPlacement) -> bool| {
-            all_groups(view).filter(predicate).count()
-        };
+        let hosted = all_groups(view).filter(|group| group.members.contains(node));
+        let to_lead = all_groups(view).filter(|group| preferred_leaders(group).contains(node));
         rows.push(vec![
             node.to_string(),
             is_up(node.0, liveness).map_or("-", |up| if up { "yes" } else { "no" }).to_owned(),
             node_state(*node, *draining, &policy).to_owned(),
-            count(&|group| group.members.contains(node)).to_string(),
-            count(&|group| preferred_leaders(group).contains(node)).to_string(),
+            hosted.count().to_string(),
+            to_lead.count().to_string(),
             client_address.clone(),
             peer_address.clone(),
         ]);
@@ -239,34 +238,19 @@ impl PendingMoves {
     }
 
     pub(super) fn text(self) -> String {
-        let parts = [
-            (self.arriving_slots, "slot moving", "slots moving"),
-            (
-                self.leaving_slots,
-                "slot still to be released by its old group",
-                "slots still to be released by their old groups",
-            ),
-            (
-                self.lagging_groups as u64,
-                "group on an older shard map",
-                "groups on an older shard map",
-            ),
-            (
-                self.misplaced_groups as u64,
-                "group moving to other nodes",
-                "groups moving to other nodes",
-            ),
-            (
-                self.unreported_groups as u64,
-                "group without a progress report",
-                "groups without a progress report",
-            ),
+        let old_groups = if self.leaving_slots == 1 { "its old group" } else { "their old groups" };
+        let unreleased = format!("still to be released by {old_groups}");
+        let counts = [
+            (self.arriving_slots, "slot", "moving"),
+            (self.leaving_slots, "slot", unreleased.as_str()),
+            (self.lagging_groups as u64, "group", "on an older shard map"),
+            (self.misplaced_groups as u64, "group", "moving to other nodes"),
+            (self.unreported_groups as u64, "group", "without a progress report"),
         ];
-        let parts: Vec<String> = parts
-            .iter()
-            .filter(|(count, ..)| *count > 0)
-            .map(|(count, one, many)| format!("{count} {}", if *count == 1 { one } else { many }))
-            .collect();
+        let describe = |(count, noun, state): (u64, &str, &str)| {
+            format!("{count} {noun}{} {state}", if count == 1 { "" } else { "s" })
+        };
+        let parts: Vec<_> = counts.into_iter().filter(|it| it.0 > 0).map(describe).collect();
         if parts.is_empty() { "no data is moving".to_owned() } else { parts.join(", ") }
     }
 }
@@ -315,7 +299,6 @@ pub(super) mod tests {
     use expect_test::expect;
 
     use super::*;
-    use sunstar_base::GroupId;
 
     /// Builds a placement in epoch 7 with two nodes (one draining) and three groups (one receiving 100 slots).
     pub(crate) fn sample_view() -> PlacementView {
@@ -335,9 +318,6 @@ pub(super) mod tests {
             ..GroupPlacement::default()
         };
         let mut view = PlacementView {
-            outlook: None,
-            backups: None,
-            forecast: None,
             epoch: 7,
             nodes: vec![node(1), node(2)],
             meta: GroupPlacement { progress: None, ..group(0, &[1, 2], &[]) },
@@ -352,6 +332,7 @@ pub(super) mod tests {
                 what: "a".to_owned(),
                 by: Some("ann@10.0.0.9:1".to_owned()),
             }],
+            ..PlacementView::default()
         };
         view.groups[0].progress =
             Some(GroupProgress { epoch: 6, arriving: 100, ..GroupProgress::default() });

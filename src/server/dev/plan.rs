@@ -105,14 +105,12 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
         None => base_port(options)?,
     };
     let addresses = |position: u16| first + position * PORTS_PER_NODE;
-    let nodes: Vec<NodeInfo> = (0..)
-        .zip(ids)
-        .map(|(position, &id)| NodeInfo {
-            id,
-            client_address: format!("127.0.0.1:{}", addresses(position)),
-            peer_address: format!("127.0.0.1:{}", addresses(position) + 1),
-        })
-        .collect();
+    let node_info = |(position, &id): (u16, &NodeId)| NodeInfo {
+        id,
+        client_address: format!("127.0.0.1:{}", addresses(position)),
+        peer_address: format!("127.0.0.1:{}", addresses(position) + 1),
+    };
+    let nodes: Vec<_> = (0..).zip(ids).map(node_info).collect();
     let resp = resp_ports(options, first + NODE_COUNT * PORTS_PER_NODE);
     let second = second_resp_ports(first, resp)?;
     let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
@@ -263,9 +261,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("made");
         let plan_with = |groups| plan_nodes(folder.path(), &Options { groups, ..test_options(1) });
         assert!(plan_with(Some(1)).is_ok() && plan_with(None).is_ok());
-        assert!(
-            plan_with(Some(3)).is_err_and(|error| error.text.contains("was made for --groups 1"))
-        );
+        assert!(plan_with(Some(3)).is_err_and(|it| it.text.contains("was made for --groups 1")));
     }
 
     #[test]
@@ -273,19 +269,14 @@ mod tests {
         let folder = tempfile::tempdir().expect("made");
         let plan_with = |lanes| plan_nodes(folder.path(), &Options { lanes, ..test_options(1) });
         assert!(plan_with(Some(3)).is_ok() && plan_with(None).is_ok());
-        assert!(
-            plan_with(Some(1)).is_err_and(|error| error.text.contains("was made for --lanes 3"))
-        );
+        assert!(plan_with(Some(1)).is_err_and(|it| it.text.contains("was made for --lanes 3")));
     }
 
     #[test]
     fn default_ports_match_sunstar_start() {
-        for (setting, port) in [
-            ("network.client_addr", DEFAULT_CLIENT_PORT),
-            ("network.admin_addr", DEFAULT_CLIENT_PORT + 2),
-        ] {
-            assert_eq!(Layers::new().get(setting).text, format!("127.0.0.1:{port}"));
-        }
+        let default = |setting| Layers::new().get(setting).text;
+        assert_eq!(default("network.client_addr"), format!("127.0.0.1:{DEFAULT_CLIENT_PORT}"));
+        assert_eq!(default("network.admin_addr"), format!("127.0.0.1:{}", DEFAULT_CLIENT_PORT + 2));
     }
 
     #[test]

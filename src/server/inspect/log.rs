@@ -122,9 +122,8 @@ fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
     part.add_field("segments", log.parsed_log.segments.len());
     part.add_field("start", log.parsed_log.log_start().0);
     part.add_field("durable_upto", log.parsed_log.durable_upto().0);
-    if let Some(batch) =
-        log.end_mark.as_ref().map(EndMark::durable_batch).filter(|batch| batch.0 > 0)
-    {
+    let end_mark = log.end_mark.as_ref().map(EndMark::durable_batch);
+    if let Some(batch) = end_mark.filter(|batch| batch.0 > 0) {
         part.add_field("end_mark", batch.0);
     }
     if let Some(fault) = log.end_mark.as_ref().and_then(EndMark::fault) {

@@ -33,17 +33,13 @@ fn describe_shard_map(kept: &StoredMap, part: &mut Section) {
     let map = &kept.map;
     part.add_field("cluster", format!("{:016x}", kept.cluster.0));
     part.add_field("epoch", map.epoch);
-    part.add_table(Table {
-        name: "nodes",
-        columns: &["node", "client_address", "peer_address"],
-        rows: map.nodes.iter().map(node_row).collect(),
-    });
+    let columns = &["node", "client_address", "peer_address"];
+    let rows = map.nodes.iter().map(node_row).collect();
+    part.add_table(Table { name: "nodes", columns, rows });
     let slots = |info: &GroupInfo| map.owned_slots(info.id).len();
-    part.add_table(Table {
-        name: "groups",
-        columns: &["group", "members", "preferred_leader", "slots"],
-        rows: map.all_groups().map(|info| group_row(info, slots(info))).collect(),
-    });
+    let columns = &["group", "members", "preferred_leader", "slots"];
+    let rows = map.all_groups().map(|info| group_row(info, slots(info))).collect();
+    part.add_table(Table { name: "groups", columns, rows });
     let ranges = map.ranges().into_iter();
     let rows = ranges
         .map(|(first, last, group)| vec![first.into(), last.into(), group.to_string().into()]);

@@ -57,18 +57,15 @@ impl TestDataDir {
 
 const LOG_SEED: u64 = 5;
 
-fn log_owner() -> LogOwner {
-    LogOwner {
-        cluster: ClusterId(0xC1),
-        node: NodeId(2),
-        incarnation: Incarnation(0x33),
-        core: CoreId(0),
-    }
-}
+const LOG_OWNER: LogOwner = LogOwner {
+    cluster: ClusterId(0xC1),
+    node: NodeId(2),
+    incarnation: Incarnation(0x33),
+    core: CoreId(0),
+};
 
 fn superblock() -> Vec<u8> {
-    let LogOwner { cluster, node, incarnation, .. } = log_owner();
-    let segment_bytes = SEGMENT_BYTES as u64;
+    let LogOwner { cluster, node, incarnation, .. } = LOG_OWNER;
     let old = Superblock {
         sequence: 1,
         cluster,
@@ -76,7 +73,7 @@ fn superblock() -> Vec<u8> {
         incarnation,
         cores: 1,
         initial_groups: 3,
-        segment_bytes,
+        segment_bytes: SEGMENT_BYTES as u64,
         generation: 0,
         log_seed: LOG_SEED,
         core_mapping: Superblock::CORE_MAPPING,
@@ -107,7 +104,7 @@ fn sample_entry(index: u64) -> EntryRecord {
 /// Builds a log's first segment, in which each closure of `turns` stages one batch.
 fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     let segment_bytes = SEGMENT_BYTES as u64;
-    let mut log = Log::new(LogConfig { identity: log_owner(), segment_bytes, seed: LOG_SEED });
+    let mut log = Log::new(LogConfig { identity: LOG_OWNER, segment_bytes, seed: LOG_SEED });
     let (mut bytes, mut wanted, mut writes) = (vec![0; SEGMENT_BYTES], Vec::new(), Vec::new());
     log.segments_to_create(&mut wanted);
     for segment in wanted {
@@ -134,14 +131,13 @@ fn sample_snapshot() -> Vec<u8> {
     let position = At { index: Index(1), position: 0 };
     batch.apply(position, Some(Command { sequence: Sequence(4), operation }));
     let (index, term, timestamp) = machine.applied();
-    let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
     let header = SnapshotHeader {
-        identity: log_owner(),
+        identity: LOG_OWNER,
         group: G1,
         index,
         term,
         timestamp,
-        voters,
+        voters: vec![NodeId(1), NodeId(2), NodeId(3)],
         ..SnapshotHeader::default()
     };
     let mut writer = SnapshotWriter::new(&header);

@@ -25,7 +25,6 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(options: &Options) -> Result<Self, Failure> {
-        let skipped = SkipLog::new(options.skipped_file.as_deref(), options.skip_unsupported)?;
         Ok(Self {
             imported_keys: 0,
             expired_keys: 0,
@@ -33,7 +32,7 @@ impl Report {
             change_count: 0,
             source_fenced: None,
             may_have_written: false,
-            skipped,
+            skipped: SkipLog::new(options.skipped_file.as_deref(), options.skip_unsupported)?,
             progress: Progress::new(),
         })
     }

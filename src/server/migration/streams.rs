@@ -1,11 +1,11 @@
 //! The commands that rebuild a stream which is too large for one `RESTORE`.
 //!
 //! ```text
-//! RESTORE the groups and consumers ─▶ XADD ─▶ XCLAIM and XNACK, forced ─▶ remove the stand-ins ─▶ XSETID
+//! RESTORE the groups and consumers ─▶ XADD ─▶ XCLAIM and XNACK, forced ─▶ remove the placeholders ─▶ XSETID
 //! ```
 //!
 //! An ID can be pending after its entry is gone, but only an existing entry can be claimed. So each such ID gets a
-//! *stand-in*: a temporary placeholder entry.
+//! temporary placeholder entry.
 
 use std::collections::BTreeSet;
 use std::iter;

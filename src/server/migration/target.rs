@@ -61,6 +61,7 @@ impl TargetLimits {
 }
 
 /// The cluster being imported into. A batch is unordered, so call [`Target::flush`] before writing a key again.
+#[derive(Default)]
 pub(super) struct Target {
     /// The connection to the target, or `None` in a dry run.
     client: Option<Client>,
@@ -82,27 +83,18 @@ impl Target {
         let access = connection::security().clone().with_cluster(options.cluster);
         let connect = || Client::connect_with(&options.target, client::Options::default(), &access);
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
-        Ok(Self {
-            client,
-            batch: Vec::new(),
-            batch_bytes: 0,
-            is_user_restricted: None,
-            pending_acl_checks: Vec::new(),
-        })
+        Ok(Self { client, ..Self::default() })
     }
 
     /// Queries the target's limits. If the user lacks permission for that, an oversized write fails later instead.
     pub(super) fn limits(&mut self) -> Result<TargetLimits, Failure> {
         let Some(client) = &mut self.client else { return Ok(TargetLimits::NEWEST) };
-        Ok(match version::probe_data_types(client)? {
-            cluster_version if cluster_version.rules().has_long_values() => {
-                TargetLimits { cluster_version, ..TargetLimits::NEWEST }
-            }
-            cluster_version => TargetLimits {
-                supports_collections: cluster_version.rules().has_collections(),
-                ..TargetLimits::BEFORE_VERSION_4
-            },
-        })
+        let cluster_version = version::probe_data_types(client)?;
+        if cluster_version.rules().has_long_values() {
+            return Ok(TargetLimits { cluster_version, ..TargetLimits::NEWEST });
+        }
+        let supports_collections = cluster_version.rules().has_collections();
+        Ok(TargetLimits { supports_collections, ..TargetLimits::BEFORE_VERSION_4 })
     }
 
     /// Fails, here or in [`Self::finish_acl_checks`], if the user lacks permission for `write`. Its commands are sent as
@@ -130,11 +122,9 @@ impl Target {
     pub(super) fn finish_acl_checks(&mut self) -> Result<(), Failure> {
         let checks = std::mem::take(&mut self.pending_acl_checks);
         let Some(client) = &mut self.client else { return Ok(()) };
-        let tickets = checks
-            .iter()
-            .map(|(key, call)| client.submit(Command::Call { key, call, reads: true }));
-        let tickets: Vec<_> = tickets.collect::<Result<_, _>>().map_err(Failure::general)?;
-        for ((key, _), ticket) in checks.iter().zip(tickets) {
+        let commands = checks.iter().map(|(key, call)| Command::Call { key, call, reads: true });
+        let tickets: Result<Vec<_>, _> = commands.map(|command| client.submit(command)).collect();
+        for ((key, _), ticket) in checks.iter().zip(tickets.map_err(Failure::general)?) {
             // These writes were sent as reads, so all are rejected. `Malformed` means that a permission is missing.
             if let Err(ClientError::Rejected(Rejection::Malformed)) = client.wait(ticket) {
                 return Err(Failure::general(format!(

@@ -42,34 +42,31 @@ const POLLS_PER_LOG_LINE: u128 = 50;
 /// If the node cannot start on this machine, or the cluster does not admit it.
 pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, Failure> {
     let kept = StoredMap::read(&config.settings.node.data_dir).map_err(Failure::general)?;
-    let cluster_info =
-        |StoredMap { cluster, map }| ClusterInfo { cluster, group_count: 0, shard_map: map };
-    let fetched = match kept.map(|kept| refresh_map(kept, joining)).transpose()? {
-        Some(kept) if kept.map.node(joining.node.id).is_none() => {
-            return Err(Failure::general(format!(
-                "{} was removed from the cluster: to add it again, empty its data directory",
-                joining.node.id
-            )));
-        }
-        Some(kept) if is_in_shard_map(&kept.map, &joining.node) => kept,
-        kept => {
-            let cluster = kept.as_ref().map(|kept| kept.cluster);
-            io::run_preflight(&provisional_config(config, joining, cluster)?)
-                .map_err(Failure::general)?;
-            check_client_address(&config.settings.node, &joining.node)?;
-            let may_change_address = kept.is_some();
-            let memory_max = config.settings.node.memory_bytes;
-            JoinAttempt {
-                config: joining,
-                cluster_id: cluster.unwrap_or_default(),
-                memory_max,
-                may_change_address,
-                is_added: false,
+    let StoredMap { cluster, map } =
+        match kept.map(|kept| refresh_map(kept, joining)).transpose()? {
+            Some(kept) if kept.map.node(joining.node.id).is_none() => {
+                return Err(Failure::general(format!(
+                    "{} was removed from the cluster: to add it again, empty its data directory",
+                    joining.node.id
+                )));
             }
-            .run()?
-        }
-    };
-    let node = config.node_config_for(cluster_info(fetched))?;
+            Some(kept) if is_in_shard_map(&kept.map, &joining.node) => kept,
+            kept => {
+                let cluster = kept.as_ref().map(|kept| kept.cluster);
+                io::run_preflight(&provisional_config(config, joining, cluster)?)
+                    .map_err(Failure::general)?;
+                check_client_address(&config.settings.node, &joining.node)?;
+                JoinAttempt {
+                    config: joining,
+                    cluster_id: cluster.unwrap_or_default(),
+                    memory_max: config.settings.node.memory_bytes,
+                    may_change_address: kept.is_some(),
+                    is_added: false,
+                }
+                .run()?
+            }
+        };
+    let node = config.node_config_for(ClusterInfo { cluster, group_count: 0, shard_map: map })?;
     io::run_preflight(&node).map_err(Failure::general)?;
     Ok(node)
 }

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Arg, ArgMatches, Command};
-use sunstar_cli::bool_flag;
+use clap::{ArgMatches, Command, value_parser};
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{bool_flag, value_flag};
 
 use super::logging;
 use crate::base::{GroupId, NodeId};
@@ -15,6 +15,13 @@ use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
 
 pub(crate) fn command() -> Command {
+    let help = "Group numbers, or `all` for every group with a replica on this node";
+    let groups = value_flag(GROUP_FLAG, "GROUP,…", help).required(true);
+    let help = "The new voters: surviving nodes, including this one";
+    let voters =
+        value_flag(VOTERS_FLAG, "NODE,…", help).value_parser(value_parser!(NodeId)).required(true);
+    let help = "Groups of which no replica is left on any node; their slots begin empty";
+    let abandon = value_flag(ABANDON_FLAG, "GROUP,…", help).value_parser(value_parser!(GroupId));
     Command::new("recover-quorum")
         .about("Last resort: rewrite the voters of a group that has lost its majority for good")
         .long_about(
@@ -28,28 +35,8 @@ pub(crate) fn command() -> Command {
              the highest index.",
         )
         .args(sources::setting_flags())
-        .args([
-            Arg::new(GROUP_FLAG)
-                .long(GROUP_FLAG)
-                .value_name("GROUP,…")
-                .value_delimiter(',')
-                .required(true)
-                .help("Group numbers, or `all` for every group with a replica on this node"),
-            Arg::new(VOTERS_FLAG)
-                .long(VOTERS_FLAG)
-                .value_name("NODE,…")
-                .value_delimiter(',')
-                .value_parser(clap::value_parser!(NodeId))
-                .required(true)
-                .help("The new voters: surviving nodes, including this one"),
-            Arg::new(ABANDON_FLAG)
-                .long(ABANDON_FLAG)
-                .value_name("GROUP,…")
-                .value_delimiter(',')
-                .value_parser(clap::value_parser!(GroupId))
-                .help("Groups of which no replica is left on any node; their slots begin empty"),
-            bool_flag(CONFIRM_FLAG, "Make the change; without this flag it is a dry run"),
-        ])
+        .args([groups, voters, abandon].map(|flag| flag.value_delimiter(',')))
+        .arg(bool_flag(CONFIRM_FLAG, "Make the change; without this flag it is a dry run"))
 }
 
 const GROUP_FLAG: &str = "group";
@@ -66,8 +53,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     _ = logging::init(&config.settings);
     let voters = matches.get_many::<NodeId>(VOTERS_FLAG).expect("required");
     let voters: Vec<NodeId> = voters.copied().collect();
-    let node = OfflineNode::open(config.node_config()?);
-    let node = node.map_err(Failure::general)?;
+    let node = OfflineNode::open(config.node_config()?).map_err(Failure::general)?;
     let local = node.surviving_replicas().map_err(Failure::general)?;
     let voter_override = VoterOverride::new(&voters, &abandoned_groups(matches, &local)?, &local);
     let survivors = selected_replicas(matches, local)?;

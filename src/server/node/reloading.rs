@@ -51,11 +51,10 @@ impl LiveSettings {
         let password_watch = FileWatch::from_paths(&config.settings.password_file);
         let (security, access) = config.load_security()?;
         warn_of_certificates(&security);
-        let has_log_override = false;
         let running = Self {
             sources,
             set_filter,
-            has_log_override,
+            has_log_override: false,
             startup_layers,
             config,
             security: security.clone(),
@@ -89,19 +88,14 @@ impl LiveSettings {
     }
 
     fn unapplied_changes(&self, newer: &Layers, security: &Security) -> Vec<UnappliedSetting> {
-        let fixed = self
-            .startup_layers
-            .changed_settings(newer)
-            .filter(|setting| !setting.is_reloadable)
-            .map(|setting| {
-                let reason = "it takes effect at the next start: restart the node".to_owned();
-                UnappliedSetting { setting: setting.name, reason }
-            });
+        let changed = self.startup_layers.changed_settings(newer);
+        let fixed = changed.filter(|setting| !setting.is_reloadable).map(|setting| {
+            let reason = "it takes effect at the next start: restart the node".to_owned();
+            UnappliedSetting { setting: setting.name, reason }
+        });
         let overridden = self.startup_layers.overridden_settings(newer).map(|(setting, origin)| {
-            UnappliedSetting {
-                setting,
-                reason: format!("the {origin} overrides the file: restart the node without it"),
-            }
+            let reason = format!("the {origin} overrides the file: restart the node without it");
+            UnappliedSetting { setting, reason }
         });
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
         let is_password_gone = self.security.auth_policy.initial_password.is_some()

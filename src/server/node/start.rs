@@ -4,9 +4,10 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{self, ExitCode};
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command, value_parser};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use sunstar_cli::failure::Failure;
+use sunstar_cli::value_flag;
 use sunstar_remote::connection;
 
 use super::reloading::{ConfigSources, LiveSettings};
@@ -17,6 +18,7 @@ use crate::server::config::membership::Membership;
 use crate::server::config::{Config, sources};
 
 pub(crate) fn command() -> Command {
+    let help = "Stop when process PID, which started this one, is gone";
     Command::new("start")
         .about("Run a node; the first start creates its data directory")
         .long_about(
@@ -27,14 +29,7 @@ pub(crate) fn command() -> Command {
              Changed certificate files are read again without a signal.",
         )
         .args(sources::setting_flags())
-        .arg(
-            Arg::new(EXIT_WITH_PARENT)
-                .long(EXIT_WITH_PARENT)
-                .value_name("PID")
-                .value_parser(clap::value_parser!(i32))
-                .hide(true)
-                .help("Stop when process PID, which started this one, is gone"),
-        )
+        .arg(value_flag(EXIT_WITH_PARENT, "PID", help).value_parser(value_parser!(i32)).hide(true))
 }
 
 /// The hidden flag with which `sunstar dev` makes its nodes exit when it does.
@@ -56,13 +51,9 @@ pub(crate) fn run(
         exit_with_parent(parent).map_err(Failure::general)?;
     }
     let refilter = logging::init(&config.settings);
-    let (running, security, access) = LiveSettings::start(
-        ConfigSources { file, flags: matches.clone(), machine },
-        layers,
-        config.clone(),
-        refilter,
-    )
-    .map_err(Failure::usage)?;
+    let sources = ConfigSources { file, flags: matches.clone(), machine };
+    let (running, security, access) =
+        LiveSettings::start(sources, layers, config.clone(), refilter).map_err(Failure::usage)?;
     connection::set_auth_and_tls(access);
     let reloader = Reloader::spawn(running).map_err(Failure::general)?;
     let on_signal = reloader.clone();
@@ -79,17 +70,9 @@ pub(crate) fn run(
         Membership::Initial(_) => config.node_config()?,
         Membership::Joining(joining) => joining::join(&config, joining)?,
     };
-    let ended = io::run_skipping_commands(
-        NodeConfig {
-            security,
-            reloader,
-            exporter: Some(exporter),
-            archiver: Some(archiver),
-            ..node
-        },
-        &config.settings.skip_commands,
-    );
-    match ended {
+    let (exporter, archiver) = (Some(exporter), Some(archiver));
+    let node = NodeConfig { security, reloader, exporter, archiver, ..node };
+    match io::run_skipping_commands(node, &config.settings.skip_commands) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error @ RunError::ClusterExists) => {
             Err(Failure::general(format!("{error}: {}", restart_process())))

@@ -1,7 +1,7 @@
 //! Sends requests to running nodes: for `ctl`, backups and imports, and for a node that is about to join them.
 //!
 //! ```text
-//! master ─▶ identity, status, asking ─▶ http ─▶ connection
+//! master ─▶ cluster_id, status, admin_request ─▶ http ─▶ connection
 //! ```
 
 pub mod admin_request;

@@ -104,10 +104,9 @@ impl MasterClient {
             // A query has no side effects, so it can be retried on another node after a timeout.
             let is_query = operation.is_query();
             let try_next = |it: &AdminError| it.can_retry() || is_query && it.is_no_response();
-            match self.try_each_node(
-                |address| self.send(address, "/placement", Some(&body), REQUEST_TIMEOUT),
-                try_next,
-            ) {
+            let send =
+                |address: &str| self.send(address, "/placement", Some(&body), REQUEST_TIMEOUT);
+            match self.try_each_node(send, try_next) {
                 Err(unanswered) if unanswered.can_retry() && timer.wait() => {}
                 answer => return answer,
             }
@@ -136,10 +135,8 @@ impl MasterClient {
     /// # Errors
     /// If no node responds, or the request is rejected.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, AdminError> {
-        self.try_each_node(
-            |address| self.send(address, path, None, REQUEST_TIMEOUT),
-            AdminError::can_retry,
-        )
+        let request = |address: &str| self.send(address, path, None, REQUEST_TIMEOUT);
+        self.try_each_node(request, AdminError::can_retry)
     }
 
     /// Fetches the cluster's users and settings.
@@ -180,10 +177,8 @@ impl MasterClient {
         if !matches!(operation, GroupOperation::Members {}) {
             self.check_single_cluster()?;
         }
-        self.try_each_node(
-            |address| self.send(address, &path, Some(&body), REQUEST_TIMEOUT),
-            AdminError::can_retry,
-        )
+        let request = |address: &str| self.send(address, &path, Some(&body), REQUEST_TIMEOUT);
+        self.try_each_node(request, AdminError::can_retry)
     }
 
     /// Advances the replacement of `node`. Any other node can serve the request, which is idempotent.
@@ -228,9 +223,8 @@ impl MasterClient {
         let fetch = |address: &str| status::fetch_status(address, false);
         let status = self.try_each_node(fetch, AdminError::is_no_response)?;
         let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
-        let peers = status.peers();
         let own_entry = status.json["node"].as_u64().map(|node| (node, true));
-        Ok(peers.filter_map(peer).chain(own_entry).collect())
+        Ok(status.peers().filter_map(peer).chain(own_entry).collect())
     }
 
     /// Sends a request to each node in turn, ready nodes first, for as long as `try_next` accepts the error. A
@@ -275,10 +269,8 @@ impl MasterClient {
         body: Option<&str>,
         timeout: Duration,
     ) -> Result<T, AdminError> {
-        parse_json_response(
-            address,
-            http::send(self.cluster_id.get(), address, path, body, timeout),
-        )
+        let response = http::send(self.cluster_id.get(), address, path, body, timeout);
+        parse_json_response(address, response)
     }
 
     /// Returns whether a node reports being ready. Fails if it does not respond or belongs to another cluster.
@@ -296,11 +288,9 @@ impl MasterClient {
         match self.cluster_id.get() {
             _ if found == ClusterId(0) => {}
             expected if expected.accepts(found) => self.cluster_id.set(found),
-            expected => {
-                return Err(format!(
-                    "another cluster answers: {:016x}, not {:016x}",
-                    found.0, expected.0
-                ));
+            ClusterId(expected) => {
+                let ClusterId(found) = found;
+                return Err(format!("another cluster answers: {found:016x}, not {expected:016x}"));
             }
         }
         Ok(())
@@ -385,9 +375,8 @@ mod tests {
     #[test]
     fn request_is_not_retried_on_another_cluster() {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let master = MasterClient::new(
-            listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect(),
-        );
+        let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
+        let master = MasterClient::new(addresses);
         let asked = std::thread::scope(|scope| {
             scope.spawn(|| serve(&listeners[0], "HTTP/1.1 503 No\r\nSunstar-Cluster: c1\r\n\r\n"));
             scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\nSunstar-Cluster: c2\r\n\r\n"));

@@ -40,20 +40,17 @@ pub(super) fn run_checks(
         }
     };
     let profile = DiskProfile::measure(directory, duration);
-    let findings = vec![
-        file_system,
-        match rustix::fs::statvfs(directory) {
-            Ok(status) => check_space(config, status.f_bavail.saturating_mul(status.f_frsize)),
-            Err(error) => Finding::failed("disk_space", error),
-        },
-        match &profile {
-            Ok(profile) => check_speed(profile, write_path, config.election_timeout),
-            Err(error) => {
-                Finding::failed("disk_speed", format!("{error}: free space, or use another disk"))
-            }
-        },
-    ];
-    (findings, profile.ok())
+    let space = match rustix::fs::statvfs(directory) {
+        Ok(status) => check_space(config, status.f_bavail.saturating_mul(status.f_frsize)),
+        Err(error) => Finding::failed("disk_space", error),
+    };
+    let speed = match &profile {
+        Ok(profile) => check_speed(profile, write_path, config.election_timeout),
+        Err(error) => {
+            Finding::failed("disk_speed", format!("{error}: free space, or use another disk"))
+        }
+    };
+    (vec![file_system, space, speed], profile.ok())
 }
 
 fn check_file_system(directory: &Path) -> Result<WritePath, String> {
@@ -119,10 +116,8 @@ mod tests {
             let profile = DiskProfile { durable_writes: [sample; 3] };
             check_speed(&profile, WritePath::Direct, Micros::from_secs(1))
         };
-        assert_eq!(
-            (with_p99(900).grade, with_p99(20_000).grade),
-            (CheckStatus::Ok, CheckStatus::Warn)
-        );
+        assert_eq!(with_p99(900).grade, CheckStatus::Ok);
+        assert_eq!(with_p99(20_000).grade, CheckStatus::Warn);
         assert!(with_p99(2).message.contains("ignores syncs"));
         assert!(!with_p99(20_000).message.contains("--election-timeout-ms"));
         assert!(with_p99(250_000).message.contains("--election-timeout-ms 2500 "));

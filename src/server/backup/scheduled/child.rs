@@ -21,6 +21,9 @@ const SELF_EXE_PATH: &str = "/proc/self/exe";
 /// How long a child that has closed its socket may take to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The result of an operation, as the child process reports it.
+type Outcome = Result<Value, String>;
+
 /// A child process, which is killed when this is dropped.
 pub(super) struct ChildProcess {
     /// The process handle, which is `None` only during `drop`.
@@ -42,7 +45,7 @@ impl ChildProcess {
         operation: Operation,
         location: &str,
         part: &[u8],
-    ) -> Result<Result<Value, String>, String> {
+    ) -> Result<Outcome, String> {
         self.exchange(operation, location, part).map_err(|error| {
             let cause = match error.kind() {
                 ErrorKind::WouldBlock => format!("it was silent for {} s", STALL_TIMEOUT.as_secs()),
@@ -70,12 +73,7 @@ impl ChildProcess {
         Ok(Self { process: Some(command.spawn()?), socket })
     }
 
-    fn exchange(
-        &self,
-        operation: Operation,
-        location: &str,
-        part: &[u8],
-    ) -> io::Result<Result<Value, String>> {
+    fn exchange(&self, operation: Operation, location: &str, part: &[u8]) -> io::Result<Outcome> {
         send_frame(&self.socket, &serde_json::to_vec(&(operation, location))?)?;
         send_frame(&self.socket, part)?;
         loop {

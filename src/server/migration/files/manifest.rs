@@ -71,9 +71,7 @@ pub(super) fn find_unlisted_aof(manifest: &Path, listed: &[PathBuf]) -> Option<S
 pub(super) fn has_aof_file_name(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let words: Vec<_> = name.split(['.', ' ']).skip(1).collect();
-    words
-        .windows(2)
-        .any(|pair| pair[0].parse::<u64>().is_ok() && matches!(pair[1], "base" | "incr"))
+    words.windows(2).any(|it| it[0].parse::<u64>().is_ok() && matches!(it[1], "base" | "incr"))
 }
 
 /// Returns the `appendonlydir` next to `file`, if its log was modified more recently than `file`.

@@ -64,7 +64,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
                 }
                 ImportAction::Library(code) => libraries.add(code),
                 ImportAction::Skip(skip) => {
-                    report.skipped.add(skip, SkipOrigin::Snapshot(number))?
+                    report.skipped.add(skip, SkipOrigin::Snapshot(number))?;
                 }
             }
             Ok(())

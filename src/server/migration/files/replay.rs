@@ -118,9 +118,8 @@ impl AofReplay {
                 )));
             }
             (b"FUNCTION", _) => {
-                self.libraries
-                    .apply_command(&words)
-                    .or_else(|skip| skipped.add(skip, SkipOrigin::LaterWrite))?;
+                let applied = self.libraries.apply_command(&words);
+                applied.or_else(|skip| skipped.add(skip, SkipOrigin::LaterWrite))?;
             }
             _ => {
                 for words in translation::translate(words, self.now_ms) {
@@ -161,10 +160,8 @@ impl AofReplay {
                 && let Some(reason) = self.decode_placeholder(value)
                 && record.expiry_ms.is_none_or(|expiry| expiry > self.now_ms)
             {
-                return visit(ImportAction::Skip(Skip {
-                    reason,
-                    name: record.key.unwrap_or_default(),
-                }));
+                let name = record.key.unwrap_or_default();
+                return visit(ImportAction::Skip(Skip { reason, name }));
             }
             visit(selection.select_item(Item::Key(record))?)
         })
@@ -307,19 +304,8 @@ pub(super) const IMPORT_ALL: ImportFilter =
 
 /// Returns whether a command ignores the key's value, and so also works on an unimportable key's placeholder.
 const fn ignores_value(id: Id) -> bool {
-    matches!(
-        id,
-        Id::COPY
-            | Id::DEL
-            | Id::EXPIRE
-            | Id::EXPIREAT
-            | Id::MOVE
-            | Id::PERSIST
-            | Id::PEXPIRE
-            | Id::PEXPIREAT
-            | Id::RENAME
-            | Id::SET
-    )
+    matches!(id, Id::COPY | Id::DEL | Id::MOVE | Id::RENAME | Id::SET)
+        || matches!(id, Id::EXPIRE | Id::EXPIREAT | Id::PERSIST | Id::PEXPIRE | Id::PEXPIREAT)
 }
 
 fn skip_reason(command: &[u8], refusal: ReplayError) -> Reason {

@@ -35,9 +35,9 @@ fn replay_log(base: &[Item], log: &str) -> String {
         replay.load(item.clone(), &mut skipped).unwrap();
     }
     log.split("; ").for_each(|line| replay.run_command(split_words(line), &mut skipped).unwrap());
-    let mut found = Vec::new();
     let untouched = base.iter().filter_map(|item| replay.filter_untouched(item.clone()));
-    found.extend(untouched.map(|item| describe_action(IMPORT_ALL.select_item(item).unwrap())));
+    let selected = untouched.map(|item| IMPORT_ALL.select_item(item).unwrap());
+    let mut found: Vec<_> = selected.map(describe_action).collect();
     let keep = |selected| {
         found.push(describe_action(selected));
         Ok(())
@@ -86,11 +86,8 @@ fn nothing_expires_before_the_end_of_the_log() {
 fn commands_span_slots_and_databases() {
     let mut list = Collection::new(Type::List);
     list.push(b"", b"p");
-    let base = [
-        key_item(0, "l", Value::Collection(list), None),
-        string_item(0, "weight_p"),
-        string_item(2, "m"),
-    ];
+    let list = key_item(0, "l", Value::Collection(list), None);
+    let base = [list, string_item(0, "weight_p"), string_item(2, "m")];
     let log = "RPUSH l q; LMOVE l k RIGHT LEFT; SORT l BY nosort GET weight_* STORE s; SELECT 2; MOVE m 3";
     assert_eq!(replay_log(&base, log), "0/k=q; 0/l=p; 0/s=1; 0/weight_p=1; 3/m=1");
 }
@@ -120,10 +117,8 @@ fn unimportable_key_is_reported_under_its_final_name() {
     );
     let base = [key_item(0, "s", Value::Unsupported(TypeName("new".into())), None)];
     assert_eq!(replay_log(&base, "BITOP OR t s"), "s lost: type new; t lost: type new");
-    assert_eq!(
-        replay_log(&[], "SET s x; INCR s"),
-        "s lost: command INCR (ERR value is not an integer or out of range)"
-    );
+    let expected = "s lost: command INCR (ERR value is not an integer or out of range)";
+    assert_eq!(replay_log(&[], "SET s x; INCR s"), expected);
 }
 
 #[test]
@@ -225,10 +220,7 @@ fn a_log_that_is_cut_anywhere_ends_with_its_last_whole_transaction() {
         let whole = ends.into_iter().rfind(|&end| end <= cut).unwrap();
         assert_eq!(log_commands(&log.as_bytes()[..cut]).unwrap().1, whole as u64, "cut at {cut}");
     }
-    assert_eq!(
-        log_commands(log.as_bytes()).unwrap().0,
-        [split_words("DEL \r\n"), split_words("INCR a")]
-    );
+    assert_eq!(log_commands(log.as_bytes()).unwrap().0, ["DEL \r\n", "INCR a"].map(split_words));
     for damaged in ["\0\0\0", "*0\r\n", "*1\r\n$-1\r\n", "*1\r\n$1\r\nabc", "*1\n"] {
         assert_eq!(log_commands(damaged.as_bytes()), None, "{damaged:?}");
     }

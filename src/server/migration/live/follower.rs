@@ -192,9 +192,8 @@ impl Follower<'_> {
             self.enter_phase(Phase::Connecting);
             // Flush buffered writes first: they are unordered, and the retry will write the same keys again.
             self.target.flush()?;
-            std::thread::sleep(
-                BACKOFF.after_failing(self.clock.now().since(self.idle_since)).into(),
-            );
+            let delay = BACKOFF.after_failing(self.clock.now().since(self.idle_since));
+            std::thread::sleep(delay.into());
         }
     }
 
@@ -289,10 +288,9 @@ impl Follower<'_> {
     fn begin_copy(&mut self, message: &str) -> Result<(), LiveError> {
         self.full_sync_count += 1;
         if self.full_sync_count > FULL_SYNCS_MAX {
-            Err(LiveError::SourceChanged(message.to_owned()))
-        } else {
-            Ok(())
+            return Err(LiveError::SourceChanged(message.to_owned()));
         }
+        Ok(())
     }
 
     fn copy_snapshot(&mut self, link: &mut ReplicationLink) -> Result<(), LiveError> {
@@ -520,15 +518,11 @@ impl Follower<'_> {
                 info_field(&source.info("server")?, "run_id").unwrap_or_default().to_owned();
             *self.source_id.get_or_insert_with(|| process.clone()) == process
         } else {
-            self.source_id
-                .as_deref()
-                .is_none_or(|id| info_field(&info, "master_replid") == Some(id))
+            let replication_id = info_field(&info, "master_replid");
+            self.source_id.as_deref().is_none_or(|id| replication_id == Some(id))
         };
-        if is_same && Role::from_info(&info) == self.job.topology.role {
-            Ok(info)
-        } else {
-            Err(source_replaced_error())
-        }
+        let has_same_role = Role::from_info(&info) == self.job.topology.role;
+        if is_same && has_same_role { Ok(info) } else { Err(source_replaced_error()) }
     }
 
     fn open_fetcher(&self) -> Result<Fetcher, LiveError> {

@@ -84,17 +84,8 @@ fn parse_event(channel: &[u8], message: &[u8]) -> Option<Notification> {
 const EVENTLESS_COMMANDS: [&str; 4] = ["flushall", "flushdb", "swapdb", "sflush"];
 
 /// Commands that may load, create or change keys without keyspace events, even if Sunstar knows them.
-const MAYBE_EVENTLESS_COMMANDS: [&str; 9] = [
-    "debug",
-    "replicaof",
-    "slaveof",
-    "xack",
-    "xackdel",
-    "xautoclaim",
-    "xclaim",
-    "xnack",
-    "xreadgroup",
-];
+const MAYBE_EVENTLESS_COMMANDS: &str =
+    "debug replicaof slaveof xack xackdel xautoclaim xclaim xnack xreadgroup";
 
 /// Redis commands that Sunstar lacks, but that never change a key without emitting a keyspace event.
 const EVENT_SAFE_COMMANDS: &str = "bgrewriteaof bgsave module psync replconf save sync waitaof";
@@ -140,9 +131,7 @@ impl EventCoverage {
     pub(super) fn has_gap_since(&self, earlier: &Self) -> bool {
         self.event_classes != earlier.event_classes
             || self.call_counts.is_empty() != earlier.call_counts.is_empty()
-            || EVENTLESS_COMMANDS
-                .iter()
-                .any(|name| self.call_count(name) != earlier.call_count(name))
+            || EVENTLESS_COMMANDS.iter().any(|it| self.call_count(it) != earlier.call_count(it))
     }
 
     /// Returns why events may have missed a write since `earlier`. Module commands, as for vector sets, may emit none.
@@ -160,9 +149,9 @@ impl EventCoverage {
         }
         let is_known = |name: &str| {
             let command = name.split('|').next().unwrap_or_default();
-            Command::named(command.as_bytes()).is_some()
-                && !MAYBE_EVENTLESS_COMMANDS.contains(&command)
-                || EVENT_SAFE_COMMANDS.split(' ').any(|it| it == command)
+            let is_in = |list: &str| list.split(' ').any(|it| it == command);
+            Command::named(command.as_bytes()).is_some() && !is_in(MAYBE_EVENTLESS_COMMANDS)
+                || is_in(EVENT_SAFE_COMMANDS)
         };
         let grown =
             self.call_counts.iter().filter(|&(name, &count)| count > earlier.call_count(name));

@@ -91,11 +91,10 @@ impl ReplicationLink {
         } else {
             header == format!("${length}")
         };
-        if is_complete {
-            Ok(())
-        } else {
-            Err(LiveError::permanent("its snapshot does not end where announced"))
+        if !is_complete {
+            return Err(LiveError::permanent("its snapshot does not end where announced"));
         }
+        Ok(())
     }
 
     /// Returns the next replicated command, with its name in upper case, if one starts to arrive within `timeout`.

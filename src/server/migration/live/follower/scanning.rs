@@ -54,12 +54,8 @@ impl Follower<'_> {
     pub(super) fn import_by_scan(&mut self, cutover: &mut CutoverMonitor) -> Result<(), LiveError> {
         let (fetcher, changes) =
             (self.open_fetcher()?, PendingChanges::new(self.job.selection.databases));
-        let mut scan = ScanState {
-            fetcher,
-            subscription: None,
-            changes,
-            flush_detector: FlushDetector::default(),
-        };
+        let flush_detector = FlushDetector::default();
+        let mut scan = ScanState { fetcher, subscription: None, changes, flush_detector };
         if self.job.options.dry_run {
             self.read_all_databases(&mut scan, Pass::Checking)?;
             self.enter_phase(Phase::Finished);
@@ -84,9 +80,8 @@ impl Follower<'_> {
                     && let Some(doubt) = event_coverage.possible_gap_since(&copied.event_coverage)
                 {
                     copied.may_have_missed_writes = true;
-                    self.warn_of_event_gap(
-                        Some(doubt.as_str()).filter(|_| goal == TargetPhase::Following),
-                    );
+                    let warning = Some(doubt.as_str()).filter(|_| goal == TargetPhase::Following);
+                    self.warn_of_event_gap(warning);
                 }
                 copied.lowest_phase = goal.min(copied.lowest_phase);
                 match copied.lowest_phase {
@@ -273,12 +268,10 @@ impl Follower<'_> {
             Item::Key(Record { database, key: Some(key.to_vec()), value, expiry_ms })
         };
         let imported = self.job.selection.databases.find(database);
+        let is_importable =
+            |key: &[u8]| self.job.selection.key_skip_reason(key).is_none() && self.owns_key(key);
         let (wanted, others): (Vec<_>, Vec<_>) =
-            (keys.iter().map(Vec::as_slice)).partition(|key| {
-                imported.is_some()
-                    && self.job.selection.key_skip_reason(key).is_none()
-                    && self.owns_key(key)
-            });
+            keys.iter().map(Vec::as_slice).partition(|it| imported.is_some() && is_importable(it));
         // Unimportable keys are skipped regardless of their values, so the values are not fetched.
         for key in others {
             self.handle_item(item(key, Value::String(Vec::new()), None), pass)?;
@@ -309,10 +302,8 @@ impl Follower<'_> {
                 };
                 if has_any && !std::mem::replace(&mut self.function_list_denied, true) {
                     let reason = Reason::BadLibrary("the source refuses FUNCTION LIST".to_owned());
-                    self.send_event(FollowerEvent::Skipped(
-                        Skip { reason, name: b"*".into() },
-                        origin,
-                    ));
+                    let skip = Skip { reason, name: b"*".into() };
+                    self.send_event(FollowerEvent::Skipped(skip, origin));
                 }
             }
             reply => return Err(LiveError::bad_reply("FUNCTION", &reply)),
