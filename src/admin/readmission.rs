@@ -10,7 +10,6 @@
 //!
 //! The other nodes learn the new incarnation from the failure detector, as with any replacement.
 
-use std::any::Any;
 use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -112,7 +111,10 @@ fn can_admit(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> 
     members.committed && (is_named || !is_member(members, node))
 }
 
-fn query_core<T: Any>(inbox: &QuerySender, query: impl FnOnce(Responder<T>) -> Query) -> Option<T> {
+fn query_core<T: 'static>(
+    inbox: &QuerySender,
+    query: impl FnOnce(Responder<T>) -> Query,
+) -> Option<T> {
     submit(inbox, query).recv_timeout(QUERY_TIMEOUT).ok()
 }
 
